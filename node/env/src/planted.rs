@@ -142,6 +142,7 @@ bugs! {
     UnlimitedSuspects, "unlimited-suspects", "XTAKE delivers suspects like any other retry";
     SeriesOverlap, "series-overlap", "A series loses NOOVERLAP, and fires while its entry is unfinished";
     NoAlternation, "no-alternation", "XTAKE in a script ignores RETRIES ALTERNATE";
+    NoJointRetries, "no-joint-retries", "Scripts ignore TOGETHER, so each joint failure spends an attempt";
     NoRefund, "no-refund", "XSETTLE UNSTARTED in a script uses up the rate, as SILENT does";
     DeletedJobIsDone, "deleted-job-is-done", "A pending job whose entry is deleted is recorded as done";
     CommitAfterCancel, "commit-after-cancel", "The guard of a cancelled job lets its transaction commit";

@@ -465,7 +465,11 @@ impl Hasher {
             }
             JobRow::Settled(row, true) => self.put(Aspect::Idempotence, [group, b"SETTLED"], row),
             JobRow::Expiry(row, true) => self.put(Aspect::Idempotence, [group, b"EXPIRY"], row),
-            JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) | JobRow::Suspect(..) => {}
+            JobRow::Quota(_)
+            | JobRow::Losses(_)
+            | JobRow::WidenOnly(_)
+            | JobRow::Suspect(..)
+            | JobRow::Joint(..) => {}
             JobRow::Header(None)
             | JobRow::Lease(_, None)
             | JobRow::Follows(_, None)

@@ -14,6 +14,7 @@ pub(crate) const DELETED_RETRIES_LEAVE: &str = "deleted_retries_leave";
 pub(crate) const RETURNS_SKIP_BACKOFF: &str = "returns_skip_backoff";
 pub(crate) const RATES_ARE_REFUNDED: &str = "rates_are_refunded";
 pub(crate) const NEW_JOBS_GET_TURNS: &str = "new_jobs_get_turns";
+pub(crate) const JOINT_RETRIES_ARE_FREE: &str = "joint_retries_are_free";
 pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
 pub(crate) const ESTIMATES_ARE_KEPT: &str = "estimates_are_kept";
@@ -77,6 +78,10 @@ pub(crate) const REFUND: Kind = Kind { invariant: RATES_ARE_REFUNDED, steps: ref
 
 /// Runs after [`REFUND`], and needs format level 10.
 pub(crate) const ALTERNATE: Kind = Kind { invariant: NEW_JOBS_GET_TURNS, steps: postpone_job, rounds_max: 1 };
+
+/// Likewise.
+pub(crate) const JOINT: Kind =
+    Kind { invariant: JOINT_RETRIES_ARE_FREE, steps: fail_together, rounds_max: 1 };
 
 /// Whether `reply` is as `expected`. After a leading `... `, the expected values may be anywhere in the reply.
 pub(crate) fn matches(expected: &str, reply: &str) -> bool {
@@ -184,6 +189,11 @@ fn postpone_job(rng: &mut StdRng) -> Vec<Step> {
         local job = redis.call('XTAKE', KEYS[1], 'g', 'c', 'RETRIES', 'ALTERNATE')[1] \
         redis.call('XSETTLE', KEYS[1], 'g', 'SILENT', 'RECEIPTS', 1, job[4]) end \
         return 'ok'";
+    // Both jobs are retries by now, so each gets one of the next two deliveries.
+    const TAKE_TWO: &str = "local ids = {} for at = 1, 2 do \
+        local job = redis.call('XTAKE', KEYS[1], 'g', 'c', 'RETRIES', 'ALTERNATE')[1] \
+        redis.call('XSETTLE', KEYS[1], 'g', 'SILENT', 'RECEIPTS', 1, job[4]) ids[at] = job[2] end \
+        table.sort(ids) return ids";
     let policies = [
         Write("XGROUP POLICY KEY g ACKWAIT 3600000", "OK"),
         // In lower case, because `KEY` is replaced wherever it occurs.
@@ -195,7 +205,35 @@ fn postpone_job(rng: &mut StdRng) -> Vec<Step> {
         Write("XADD KEY 1 f a; XADD KEY 2 f b", "2-0"),
         Script(TAKE_FOUR, "ok"),
         Read("XINFO POLICY KEY g", "... waiting 2"),
+        Script(TAKE_TWO, "1-0 2-0"),
     ]
+}
+
+fn fail_together(rng: &mut StdRng) -> Vec<Step> {
+    // Removing the consumer ends its attempts without a result, as a crash does.
+    const TAKE_AND_CRASH: &str = "redis.call('XTAKE', KEYS[1], 'g', 'c', 'COUNT', 2, 'TOGETHER', 2) \
+        return redis.call('XGROUP', 'DELCONSUMER', KEYS[1], 'g', 'c')";
+    const FAIL_ALONE: &str = "local job = redis.call('XTAKE', KEYS[1], 'g', 'c', 'TOGETHER', 2)[1] \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'FAIL', 'RECEIPTS', 1, job[4])";
+    const FAIL_BATCH: &str = "local jobs = redis.call('XTAKE', KEYS[1], 'g', 'c', 'COUNT', 2, 'TOGETHER', 1) \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'FAIL', 'TOGETHER', 2, 'RECEIPTS', 2, jobs[1][4], jobs[2][4])";
+    let policies = [
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 BACKOFF 0 MAXDELIVER 2", "OK"),
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 BACKOFF 0 MAXDELIVER 2 keyfield f", "OK"),
+    ];
+    let (failure, rounds) = *pick(rng, &[(Script(TAKE_AND_CRASH, "2"), 2), (Script(FAIL_BATCH, "ok ok"), 3)]);
+    let mut steps = vec![
+        Write("XGROUP CREATE KEY g 0 MKSTREAM", "OK"),
+        *pick(rng, &policies),
+        Write("XADD KEY 1 f a; XADD KEY 2 f b", "2-0"),
+    ];
+    steps.extend([failure].repeat(rounds));
+    steps.extend([
+        Read("XINFO POLICY KEY g", "... waiting 2 exhausted 0"),
+        Script(FAIL_ALONE, "ok"),
+        Read("XINFO POLICY KEY g", "... waiting 1 exhausted 1"),
+    ]);
+    steps
 }
 
 fn replace_timer(rng: &mut StdRng) -> Vec<Step> {

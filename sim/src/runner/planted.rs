@@ -90,6 +90,7 @@ impl Bug {
             | ServerBug::SilentBackoff
             | ServerBug::NoRefund
             | ServerBug::NoAlternation
+            | ServerBug::NoJointRetries
             | ServerBug::IgnoreReplace
             | ServerBug::MergeNothing
             | ServerBug::TrimWholeBlocks
@@ -261,6 +262,7 @@ impl Bug {
             ServerBug::DropSkipped => &["skipped_entries_stay"],
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
             ServerBug::NoAlternation => &["new_jobs_get_turns"],
+            ServerBug::NoJointRetries => &["joint_retries_are_free"],
             ServerBug::NoRefund => &["rates_are_refunded"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
             ServerBug::LoseInvalidation => &["caches_converge"],

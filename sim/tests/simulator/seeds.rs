@@ -448,6 +448,7 @@ mod system {
             "silent-backoff",
             "no-refund",
             "no-alternation",
+            "no-joint-retries",
             "ignore-replace",
             "pause-all-databases",
         ] {

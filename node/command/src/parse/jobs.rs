@@ -4,7 +4,7 @@ use super::policy::{duration, unsigned};
 use super::*;
 use weir_stream::delivery::{
     Ahead, DeliveryCommand, DeliveryQuery, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, NOTE_BYTES_MAX, NOTES_MAX,
-    Note, SettleAction, TOKEN_BYTES_MAX, Xsettle, Xtake,
+    Note, RetryOptions, SettleAction, TOKEN_BYTES_MAX, Xsettle, Xtake,
 };
 use weir_stream::{Command, GroupReadId, Query, Xreadgroup};
 
@@ -24,7 +24,7 @@ const ACTIONS: [(&str, SettleAction); 6] = [
 pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
     let (mut count, mut block, mut token, mut suspects) = (None, None, None, None);
     let (mut ahead, mut run) = (None, None);
-    let mut alternates = None;
+    let (mut alternates, mut together) = (None, None);
     for option in args[4..].chunks(2) {
         match option {
             [word, arg] if is(word, "COUNT") && count.is_none() => {
@@ -48,6 +48,9 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
                     return Err("ERR RETRIES takes FIRST or ALTERNATE".into());
                 }
                 alternates = Some(is(arg, "ALTERNATE"));
+            }
+            [word, arg] if is(word, "TOGETHER") && together.is_none() => {
+                together = Some(jobs_together(arg)?);
             }
             _ => return Err(SYNTAX.into()),
         }
@@ -74,14 +77,20 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
     };
     let take = Box::new(Xtake { read, token, max_size: None });
     let ahead = ahead.or(run).map(|_| Ahead { slots, run: run.unwrap_or(1) });
+    let retries = RetryOptions { alternates: alternates == Some(true), together: together.unwrap_or(0) };
     let command = match (suspects, ahead) {
-        _ if alternates == Some(true) => {
-            Command::XtakeAlternating { take, suspects: suspects.unwrap_or(u64::MAX), ahead }
+        _ if retries != RetryOptions::default() => {
+            Command::XtakeWithRetries { take, suspects: suspects.unwrap_or(u64::MAX), ahead, retries }
         }
         (None, None) => Command::Xtake(take),
         _ => Command::XtakeWithin { take, suspects: suspects.unwrap_or(u64::MAX), ahead },
     };
     Ok(Request::Write(command, block))
+}
+
+fn jobs_together(arg: &Bytes) -> Parsed<u32> {
+    let jobs = unsigned(arg).filter(|jobs| *jobs > 0).ok_or("ERR TOGETHER must be a positive integer")?;
+    Ok(jobs.min(JOBS_MAX as u64) as u32)
 }
 
 pub(crate) fn xsettle(args: &[Bytes]) -> Parsed {
@@ -106,13 +115,16 @@ fn settle_arguments(args: &[Bytes]) -> Parsed<(Xsettle, Vec<Note>)> {
     let (word, mut rest) = args.get(3 + usize::from(guard)..).and_then(<[_]>::split_first).ok_or(SYNTAX)?;
     let (_, action) = ACTIONS.into_iter().find(|(name, _)| is(word, name)).ok_or(SYNTAX)?;
     let (mut delay_ms, mut error, mut notes) = (None, None, Vec::new());
-    let mut each_note = None;
+    let (mut each_note, mut together) = (None, None);
     let receipts = loop {
         match rest {
             [word, arg, ..] if is(word, "DELAY") && delay_ms.is_none() => {
                 delay_ms = Some(duration("DELAY", arg)?)
             }
             [word, arg, ..] if is(word, "ERROR") && error.is_none() => error = Some(truncated(arg)),
+            [word, arg, ..] if is(word, "TOGETHER") && together.is_none() => {
+                together = Some(jobs_together(arg)?)
+            }
             [word, name, value, after @ ..] if is(word, "NOTE") => {
                 notes.push((name.clone(), value.clone()));
                 rest = after;
@@ -138,6 +150,13 @@ fn settle_arguments(args: &[Bytes]) -> Parsed<(Xsettle, Vec<Note>)> {
     if error.is_some() && matches!(action, SettleAction::Done | SettleAction::Renew) {
         return Err("ERR ERROR applies only to FAIL, FATAL and SILENT".into());
     }
+    let action = match (together, action) {
+        (None, _) | (Some(1), SettleAction::Fail | SettleAction::Silent) => action,
+        (Some(jobs), SettleAction::Fail | SettleAction::Silent) if !guard => {
+            SettleAction::Together { is_silent: action == SettleAction::Silent, jobs }
+        }
+        _ => return Err("ERR TOGETHER applies only to FAIL and SILENT without GUARD".into()),
+    };
     let notes = notes_for(receipts.len(), notes, each_note)?;
     let (key, group) = (args[1].clone(), args[2].clone());
     Ok((Xsettle { key, group, guard, action, delay_ms, error, receipts, lacks_memory: false }, notes))

@@ -37,11 +37,12 @@ fn brief_usage(row: &Row) -> Option<&'static str> {
         "xgroup|resume" => "XGROUP RESUME key group [KEY value]",
         "xinfo|keys" => "XINFO KEYS key group [KEY value] [BLOCKED] [COUNT n]",
         "xsettle" => {
-            "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|UNSTARTED|RENEW [DELAY ms] [ERROR text] \
+            "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|UNSTARTED|RENEW [DELAY ms] [ERROR text] [TOGETHER n] \
              [NOTE name value]... [EACHNOTE name n value ...] RECEIPTS n receipt ..."
         }
         "xtake" => {
-            "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t] [SUSPECTS n] [AHEAD n] [RUN n] [RETRIES FIRST|ALTERNATE]"
+            "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t] [SUSPECTS n] [AHEAD n] [RUN n] \
+             [RETRIES FIRST|ALTERNATE] [TOGETHER n]"
         }
         _ => return None,
     })

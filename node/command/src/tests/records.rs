@@ -171,13 +171,25 @@ fn mistakes_are_refused_with_the_cause() {
 }
 
 #[test]
-fn only_a_take_that_alternates_needs_level_10() {
+fn only_a_take_with_the_new_rules_for_retries_needs_level_10() {
     for (options, format) in [
         ("RETRIES first", Format::Level8),
         ("RETRIES FIRST SUSPECTS 1", Format::Level9),
         ("retries alternate", Format::Level10),
         ("RETRIES ALTERNATE AHEAD 3", Format::Level10),
+        ("SUSPECTS 1 TOGETHER 8", Format::Level10),
     ] {
         assert_eq!(write(&format!("XTAKE s g c {options}")).format(), format, "{options}");
+    }
+}
+
+#[test]
+fn only_the_failure_of_a_batch_needs_level_10() {
+    for (options, format) in [
+        ("FAIL TOGETHER 1", Format::Level8),
+        ("FAIL TOGETHER 2", Format::Level10),
+        ("SILENT DELAY 5 TOGETHER 100 NOTE a b", Format::Level10),
+    ] {
+        assert_eq!(write(&format!("XSETTLE s g {options} RECEIPTS 1 1-1:1")).format(), format, "{options}");
     }
 }

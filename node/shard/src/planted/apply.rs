@@ -169,21 +169,21 @@ fn faulty<'a>(
         Command::Xreadgroup(read) if planted(Bug::RetriesGoFirst) => {
             take_retry(machine, stamp, read).map_or(Cow::Borrowed(command), Cow::Owned)
         }
-        Command::XtakeWithin { .. } | Command::XtakeAlternating { .. } if planted(Bug::UnlimitedSuspects) => {
+        Command::XtakeWithin { .. } | Command::XtakeWithRetries { .. } if planted(Bug::UnlimitedSuspects) => {
             let mut command = command.clone();
-            if let Command::XtakeWithin { suspects, .. } | Command::XtakeAlternating { suspects, .. } =
+            if let Command::XtakeWithin { suspects, .. } | Command::XtakeWithRetries { suspects, .. } =
                 &mut command
             {
                 *suspects = u64::MAX;
             }
             Cow::Owned(command)
         }
-        Command::XtakeWithin { .. } | Command::XtakeAlternating { .. }
+        Command::XtakeWithin { .. } | Command::XtakeWithRetries { .. }
             if planted(Bug::AheadTakesAnything) =>
         {
             let mut command = command.clone();
             if let Command::XtakeWithin { take, ahead: Some(ahead), .. }
-            | Command::XtakeAlternating { take, ahead: Some(ahead), .. } = &mut command
+            | Command::XtakeWithRetries { take, ahead: Some(ahead), .. } = &mut command
             {
                 ahead.slots = take.read.count.unwrap_or(ahead.slots);
             }
@@ -207,15 +207,21 @@ fn faulty<'a>(
             }
             Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })
         }
-        Command::Script { at_ms, seen, ops } if planted(Bug::NoAlternation) => {
+        Command::Script { at_ms, seen, ops }
+            if planted(Bug::NoAlternation) || planted(Bug::NoJointRetries) =>
+        {
             let mut ops = ops.clone();
             for op in &mut ops {
-                if let Op::Command(Command::XtakeAlternating { take, suspects, ahead }) = op {
-                    *op = Op::Command(Command::XtakeWithin {
-                        take: take.clone(),
-                        suspects: *suspects,
-                        ahead: *ahead,
-                    });
+                if let Op::Command(Command::XtakeWithRetries { retries, .. }) = op {
+                    retries.alternates &= !planted(Bug::NoAlternation);
+                    if planted(Bug::NoJointRetries) {
+                        retries.together = 0;
+                    }
+                } else if let Op::Command(Command::Xsettle(settle)) = op
+                    && matches!(settle.action, SettleAction::Together { .. })
+                    && planted(Bug::NoJointRetries)
+                {
+                    settle.action = SettleAction::Fail;
                 }
             }
             Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })

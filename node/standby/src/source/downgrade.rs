@@ -40,6 +40,8 @@ impl Downgrade {
     pub(super) fn rewrite(&self, fragment: &mut Fragment) -> Result<(), Error> {
         if self.format < Format::Level9 {
             fragment.changes.retain_mut(Change::drop_advisory_rows);
+        } else if self.format < Format::Level10 {
+            fragment.changes.retain_mut(Change::drop_advisory_rows_of_level_10);
         }
         match fragment.format() {
             Format::Level10 => Err(Error::StandbyLacksLevel10),

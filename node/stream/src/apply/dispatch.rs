@@ -112,12 +112,12 @@ impl Machine {
             Command::XtakeWithin { take, suspects, ahead } => self.xtake(
                 unit,
                 take,
-                TakeOptions { suspects: Some(*suspects), ahead: *ahead, alternates: false },
+                TakeOptions { suspects: Some(*suspects), ahead: *ahead, ..TakeOptions::default() },
             ),
-            Command::XtakeAlternating { take, suspects, ahead } => self.xtake(
+            Command::XtakeWithRetries { take, suspects, ahead, retries } => self.xtake(
                 unit,
                 take,
-                TakeOptions { suspects: Some(*suspects), ahead: *ahead, alternates: true },
+                TakeOptions { suspects: Some(*suspects), ahead: *ahead, retries: *retries },
             ),
             Command::Xsettle(settle) => self.xsettle(unit, settle, &[]),
             Command::XsettleNoting { settle, notes } => self.xsettle(unit, settle, notes),

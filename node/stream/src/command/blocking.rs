@@ -46,7 +46,7 @@ impl Command {
             Command::EditList { .. } => Some(Awaited::Elements(1)),
             Command::EditSortedSet { .. } => Some(Awaited::Member),
             Command::XtakeWithin { take, suspects: 0, .. }
-            | Command::XtakeAlternating { take, suspects: 0, .. } => {
+            | Command::XtakeWithRetries { take, suspects: 0, .. } => {
                 Some(Awaited::OrdinaryEntries(take.read.group.clone()))
             }
             _ => self.group_read().map(|(read, claim_min_idle_ms)| {
@@ -60,7 +60,7 @@ impl Command {
     pub fn demand(&self) -> u64 {
         match self.inner() {
             Command::XtakeWithin { ahead: Some(ahead), .. }
-            | Command::XtakeAlternating { ahead: Some(ahead), .. } => ahead.slots.max(1),
+            | Command::XtakeWithRetries { ahead: Some(ahead), .. } => ahead.slots.max(1),
             _ => self.taken_max(),
         }
     }
@@ -72,7 +72,7 @@ impl Command {
             Command::Xreadgroup(read) => at_most(read.count),
             Command::Xtake(take)
             | Command::XtakeWithin { take, .. }
-            | Command::XtakeAlternating { take, .. } => at_most(take.read.count),
+            | Command::XtakeWithRetries { take, .. } => at_most(take.read.count),
             Command::XreadgroupWithin { read, limits, .. } => {
                 at_most(read.count).min(at_most(limits.max_count))
             }

@@ -415,6 +415,15 @@ impl Change {
         !rows.is_empty()
     }
 
+    /// Removes the part of that state which a standby at format level 9 does not get either. Returns whether anything
+    /// is left.
+    #[doc(hidden)]
+    pub fn drop_advisory_rows_of_level_10(&mut self) -> bool {
+        let Change::Jobs { rows, .. } = self else { return true };
+        rows.retain(|row| !row.is_advisory() || row.format() < Format::Level10);
+        !rows.is_empty()
+    }
+
     /// See [`Fragment::weight`].
     pub fn weight(&self) -> usize {
         self.measure(ELEMENT_WEIGHT)

@@ -71,6 +71,34 @@ pub struct Ahead {
     pub run: u64,
 }
 
+/// RETRIES and TOGETHER of an XTAKE. The order of fields is part of format level 10.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetryOptions {
+    /// RETRIES ALTERNATE.
+    pub alternates: bool,
+    /// TOGETHER: how many jobs the worker runs at once. Below 2, it retries no suspects jointly.
+    pub together: u32,
+}
+
+/// The progress of a job's joint retries. Each limit is the most jobs that may run together, including this one.
+/// The order of variants and fields is part of format level 10.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JointRetry {
+    /// An earlier attempt has failed together with others, and the next has this limit.
+    Limited(u32),
+    /// The current attempt is the joint retry of a suspect.
+    Running {
+        /// Its limit.
+        limit: u32,
+        /// The limit of the next retry, if this one has no result.
+        next_limit: u32,
+    },
+    /// Like `Limited`, while the receipt of that retry is still live. The pending row no longer counts its attempt.
+    Expired(u32),
+    /// Like `Limited`, for a job whose whole batch was postponed. The number of such jobs can lower the limit further.
+    Postponed(u32),
+}
+
 /// What XSETTLE does with an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettleAction {
@@ -86,6 +114,25 @@ pub enum SettleAction {
     Renew,
     /// Like `Silent`, and the delivery no longer counts toward RATE and KEYRATE. Needs format level 9.
     Unstarted,
+    /// FAIL or SILENT with TOGETHER: the attempt has failed as one of a batch. Needs format level 10.
+    #[doc(hidden)]
+    Together {
+        /// Whether it is SILENT.
+        is_silent: bool,
+        /// The size of the batch, which is at least 2.
+        jobs: u32,
+    },
+}
+
+impl SettleAction {
+    /// The action without TOGETHER, and the size of the batch if it had that option.
+    pub(crate) fn split(self) -> (SettleAction, Option<u32>) {
+        match self {
+            SettleAction::Together { is_silent: true, jobs } => (SettleAction::Silent, Some(jobs)),
+            SettleAction::Together { is_silent: false, jobs } => (SettleAction::Fail, Some(jobs)),
+            action => (action, None),
+        }
+    }
 }
 
 /// The arguments of XSETTLE.
@@ -116,7 +163,7 @@ impl Command {
         match self.inner() {
             Command::Xtake(take) => Some((&**take, None)),
             Command::XtakeWithin { take, suspects, .. }
-            | Command::XtakeAlternating { take, suspects, .. } => Some((&**take, Some(*suspects))),
+            | Command::XtakeWithRetries { take, suspects, .. } => Some((&**take, Some(*suspects))),
             _ => None,
         }
     }
@@ -231,6 +278,8 @@ pub enum JobRow {
     Suspect(EntryId, bool),
     /// The predecessor of a leased entry in its run. Needs format level 9.
     Follows(EntryId, Option<EntryId>),
+    /// The joint retries of a pending entry. Needs format level 10.
+    Joint(EntryId, Option<JointRetry>),
 }
 
 /// What a [`JobRow`] is about.
@@ -271,13 +320,21 @@ impl JobRow {
             JobRow::LastTake(..) => (Format::Level8, JobTopic::Tokens),
             JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) => (Format::Level9, JobTopic::Policy),
             JobRow::Suspect(..) | JobRow::Follows(..) => (Format::Level9, JobTopic::Receipts),
+            JobRow::Joint(..) => (Format::Level10, JobTopic::Receipts),
         }
     }
 
-    /// Whether this is a row of level 9 that a copy can lack without losing or repeating a job. Such rows come last in their
-    /// group, so that leaving them out does not regroup the others.
+    /// Whether this is a row from level 9 on that a copy can lack without losing or repeating a job. Such rows come last in
+    /// their group, so that leaving them out does not regroup the others.
     pub(super) fn is_advisory(&self) -> bool {
-        matches!(self, JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) | JobRow::Suspect(..))
+        matches!(
+            self,
+            JobRow::Quota(_)
+                | JobRow::Losses(_)
+                | JobRow::WidenOnly(_)
+                | JobRow::Suspect(..)
+                | JobRow::Joint(..)
+        )
     }
 
     /// The size of its variable-length part.

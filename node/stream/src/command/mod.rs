@@ -72,8 +72,8 @@ pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;
 pub use jobs::{
-    Ahead, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobTopic, JobsHeader, LastTake, Lease, Losses,
-    SettleAction, UNKNOWN_TASK, Xsettle, Xtake,
+    Ahead, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobTopic, JobsHeader, JointRetry, LastTake, Lease,
+    Losses, RetryOptions, SettleAction, UNKNOWN_TASK, Xsettle, Xtake,
 };
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};
@@ -284,9 +284,9 @@ pub enum Command {
     /// Seals the open blocks of idle streams. Needs format level 10.
     #[doc(hidden)]
     Seal(Box<Seal>),
-    /// XTAKE with RETRIES ALTERNATE. Without SUSPECTS, `suspects` is `u64::MAX`. Needs format level 10.
+    /// XTAKE with RETRIES ALTERNATE or TOGETHER. Without SUSPECTS, `suspects` is `u64::MAX`. Needs format level 10.
     #[doc(hidden)]
-    XtakeAlternating { take: Box<Xtake>, suspects: u64, ahead: Option<Ahead> },
+    XtakeWithRetries { take: Box<Xtake>, suspects: u64, ahead: Option<Ahead>, retries: RetryOptions },
 }
 
 impl Command {
@@ -297,7 +297,7 @@ impl Command {
             Command::Xreadgroup(read) => Some((read, None)),
             Command::Xtake(take)
             | Command::XtakeWithin { take, .. }
-            | Command::XtakeAlternating { take, .. } => Some((&take.read, None)),
+            | Command::XtakeWithRetries { take, .. } => Some((&take.read, None)),
             Command::XreadgroupWithin { read, claim_min_idle_ms, .. } => Some((read, *claim_min_idle_ms)),
             _ => None,
         }
@@ -317,7 +317,7 @@ impl Command {
             Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => read.woken = true,
             Command::Xtake(take)
             | Command::XtakeWithin { take, .. }
-            | Command::XtakeAlternating { take, .. } => take.read.woken = true,
+            | Command::XtakeWithRetries { take, .. } => take.read.woken = true,
             _ => {}
         }
         self

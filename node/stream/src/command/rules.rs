@@ -142,8 +142,11 @@ pub enum Rule {
     /// A read with NOACK that passes a running job again also ends its run. Before, it only made the job's receipt stale,
     /// and the followers could not commit.
     NoackEndsRun,
-    /// XTAKE has RETRIES ALTERNATE. Before, it fails with `TRYAGAIN`.
-    AlternatingTakes,
+    /// XTAKE has RETRIES ALTERNATE, and it and XSETTLE have TOGETHER. Before, they fail with `TRYAGAIN`.
+    RetryOptions,
+    /// The places of parked retries are in the order in which they became due, after the jobs that were returned unstarted.
+    /// Before, that order was not kept, because no read used it.
+    ParkedInOrder,
     /// Under a quota, AHEAD and RUN may use half of its room. Before, they had no effect.
     QuotaAllowsRuns,
     /// A submission with UNIQUE waits behind a running job that has expired. Before, it merged into that job.
@@ -195,7 +198,8 @@ impl Rule {
             | Rule::CountsLostJobs => Rules::Level9,
             Rule::FatalExhaustsWithoutPolicy
             | Rule::NoackEndsRun
-            | Rule::AlternatingTakes
+            | Rule::RetryOptions
+            | Rule::ParkedInOrder
             | Rule::QuotaAllowsRuns
             | Rule::UniqueSkipsExpired => Rules::Level10,
         }

@@ -17,9 +17,10 @@ mod timers;
 #[doc(hidden)]
 pub use crate::command::{
     Ahead, Bookmark, Cadence, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter,
-    JOBS_MAX, JobReceipt, JobRow, JobTopic, JobsHeader, KeyLanes, LaneName, LaneRecord, LastTake, Lease,
-    Losses, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota,
-    SchedulerState, Selection, SelectionChange, SettleAction, TrackedSeries, UNKNOWN_TASK, Xsettle, Xtake,
+    JOBS_MAX, JobReceipt, JobRow, JobTopic, JobsHeader, JointRetry, KeyLanes, LaneName, LaneRecord, LastTake,
+    Lease, Losses, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota,
+    RetryOptions, SchedulerState, Selection, SelectionChange, SettleAction, TrackedSeries, UNKNOWN_TASK,
+    Xsettle, Xtake,
 };
 pub use crate::command::{
     BACKOFF_STEPS_MAX, Cron, DeliveryCommand, DeliveryQuery, FlowRecord, FlowState, FlowTable, KeyRecord,

@@ -38,7 +38,7 @@ impl DeliveryLimits {
                 limits.max_size = each.narrow(read, claim_min_idle_ms.is_some(), limits.max_size, stats);
             } else if let Command::Xtake(take)
             | Command::XtakeWithin { take, .. }
-            | Command::XtakeAlternating { take, .. } = leaf
+            | Command::XtakeWithRetries { take, .. } = leaf
             {
                 take.max_size = each.max_size(&take.read, stats);
             } else if let Command::Xreadgroup(read) = leaf

@@ -78,7 +78,7 @@ impl Machine {
             }
             Command::Xtake(take)
             | Command::XtakeWithin { take, .. }
-            | Command::XtakeAlternating { take, .. } => {
+            | Command::XtakeWithRetries { take, .. } => {
                 at_most(take.read.count.unwrap_or(1).saturating_mul(JOB_STEPS))
             }
             Command::Xsettle(settle) if settle.guard => settle.receipts.len() as u64 * JOB_STEPS,

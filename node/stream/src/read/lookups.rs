@@ -52,7 +52,7 @@ impl Machine {
             | Command::XreadgroupWithin { .. }
             | Command::Xtake(_)
             | Command::XtakeWithin { .. }
-            | Command::XtakeAlternating { .. }
+            | Command::XtakeWithRetries { .. }
             | Command::Xsettle(_)
             | Command::XsettleNoting { .. }
             | Command::Xack { .. }

@@ -19,6 +19,8 @@ pub(crate) struct JobHead {
     pub(crate) error: Option<Bytes>,
     /// `None` without SUSPECTS.
     pub(crate) is_suspect: Option<bool>,
+    /// The limit of a joint retry.
+    pub(crate) together: Option<u32>,
     /// The ID of the job's record, and the number of its inputs.
     pub(crate) record: Option<(Bytes, u16)>,
     /// The job's predecessor in its run.
@@ -36,8 +38,17 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
     let mut text = BytesMut::with_capacity(heads.len() * RECEIPT_BYTES);
     let mut jobs = Vec::with_capacity(heads.len());
     jobs.extend(list.iter().zip(heads).filter_map(|(entry, head)| {
-        let JobHead { receipt, attempt, lease_ms, error, is_suspect, record, follows, sorts_by_fence } =
-            head?;
+        let JobHead {
+            receipt,
+            attempt,
+            lease_ms,
+            error,
+            is_suspect,
+            together,
+            record,
+            follows,
+            sorts_by_fence,
+        } = head?;
         write!(text, "{receipt}").ok()?;
         let pairs = [
             ("id", Reply::Id(entry.id)),
@@ -53,7 +64,8 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
         let pairs = pairs
             .chain(job.map(|id| ("job", Reply::Bulk(id))))
             .chain(inputs.filter(|count| *count > 0).map(|count| ("after", int(count.into()))))
-            .chain(follows.map(|id| ("follows", Reply::Id(id))));
+            .chain(follows.map(|id| ("follows", Reply::Id(id))))
+            .chain(together.map(|limit| ("together", int(limit.into()))));
         let job = Reply::Map(pairs.map(|(name, value)| (Reply::Bulk(name.into()), value)).collect());
         Some((if sorts_by_fence { receipt.fence } else { 0 }, job))
     }));

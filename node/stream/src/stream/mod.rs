@@ -24,8 +24,9 @@ pub(crate) use pending::{
 pub(crate) use queue::{
     BatchOptions, Claim, DeferredLanes, Ending, EntryEvent, Fields, Flow, FlowDebris, FlowPosition, IdRange,
     JobRecord, JobState, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass, Payloads,
-    Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, TimerDebris, Timers, Verdict, Work,
-    flow_changes, ids_after, job_changes, merged_notes, record_changes, released_without_entries, shortened,
+    Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, SuspectRoom, TimerDebris, Timers,
+    Verdict, Work, flow_changes, ids_after, job_changes, merged_notes, record_changes,
+    released_without_entries, shortened,
 };
 pub(crate) use retention::Retention;
 

@@ -374,6 +374,11 @@ impl PendingList {
         self.exhausted
     }
 
+    /// The place for a retry that is parked behind all others.
+    pub(crate) fn last_parked_place(&self, cause: Cause) -> Place {
+        Place::last_parked(cause, |place| self.released.floor(place))
+    }
+
     /// The place for a row that is released without a policy, which is after all others.
     pub(crate) fn next_place(&self) -> Place {
         Place(self.released.floor(Place(u64::MAX)).map_or(1, |last| last.0.saturating_add(1)))

@@ -13,7 +13,7 @@ impl Rules {
                 self.require(Rule::JobReceipts)?;
                 self.require(Rule::Suspects)
             }
-            Command::XtakeAlternating { .. } => self.require(Rule::AlternatingTakes),
+            Command::XtakeWithRetries { .. } => self.require(Rule::RetryOptions),
             Command::Xsettle(settle) | Command::XsettleNoting { settle, .. } => {
                 self.require_action(settle.action)
             }
@@ -24,7 +24,11 @@ impl Rules {
 
     pub(crate) fn require_action(self, action: SettleAction) -> Result<(), Refusal> {
         self.require(Rule::JobReceipts)?;
-        if action == SettleAction::Unstarted { self.require(Rule::RefundsRates) } else { Ok(()) }
+        match action {
+            SettleAction::Unstarted => self.require(Rule::RefundsRates),
+            SettleAction::Together { .. } => self.require(Rule::RetryOptions),
+            _ => Ok(()),
+        }
     }
 
     /// Fails unless `rule` applies, which must be of level 8 or later.

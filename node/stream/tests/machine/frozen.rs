@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use weir_stream::delivery::{
     Cadence, DeferralStep, DeferredRecord, DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobList,
-    JobRelation, JobRow, PolicyOption, RecordCommand, RecordQuery, Repeat, SettleAction,
+    JobRelation, JobRow, JointRetry, PolicyOption, RecordCommand, RecordQuery, Repeat, SettleAction,
 };
 use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, HistoryStep, Initial, LoadStep, Mode, StandbyStep, Transfer};
@@ -30,13 +30,14 @@ frozen! {
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
-        Xtake Xsettle Repack XtakeWithin XsettleNoting Seal XtakeAlternating;
+        Xtake Xsettle Repack XtakeWithin XsettleNoting Seal XtakeWithRetries;
     RecordCommand: Submit Cancel Configure Shrink;
     JobRelation: Unique Debounce After;
     RecordQuery: Jobs Summary List;
     JobList: Scheduled Blocked Ended;
-    SettleAction: Done Fail Fatal Silent Renew Unstarted;
-    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect Follows;
+    SettleAction: Done Fail Fatal Silent Renew Unstarted Together;
+    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect Follows Joint;
+    JointRetry: Limited Running Expired Postponed;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
         KeyRate PriorityField PriorityRatio Filter JitterPercent WidenOnly Narrow;
     HyperLogLogEdit: Add Merge CacheCount;

@@ -82,6 +82,7 @@ impl Consumer {
             let mut line = format!("XTAKE {prefix}:{step} {GROUP} {name} COUNT {count}{block} TOKEN {token}");
             line.extend(suspects.map(|limit| format!(" SUSPECTS {limit}")));
             line.extend(alternates.then_some(" RETRIES ALTERNATE"));
+            line.extend((alternates && token % 4 == 0).then_some(" TOGETHER 16"));
             self.set_patience(PATIENCE + Duration::from_millis(BLOCK_MS));
             let sent_us = recorder.now();
             let fate = self.me.client.attempt(prefix, &command(&line)).await;

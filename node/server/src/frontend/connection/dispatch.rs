@@ -116,7 +116,7 @@ impl Connection {
                 Request::Write(
                     take @ (Command::Xtake(_)
                     | Command::XtakeWithin { .. }
-                    | Command::XtakeAlternating { .. }),
+                    | Command::XtakeWithRetries { .. }),
                     Some(_),
                 ),
             args,

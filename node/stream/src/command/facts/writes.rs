@@ -56,7 +56,7 @@ macro_rules! bulk {
             | Command::XreadgroupWithin { .. }
             | Command::Xtake { .. }
             | Command::XtakeWithin { .. }
-            | Command::XtakeAlternating { .. }
+            | Command::XtakeWithRetries { .. }
             | Command::Xautoclaim { .. }
             | Command::Del { .. }
             | Command::SetMany { .. }
@@ -123,7 +123,7 @@ impl Command {
             Command::Xnack(nack) => Inner::One(&nack.key),
             Command::Xtake(take)
             | Command::XtakeWithin { take, .. }
-            | Command::XtakeAlternating { take, .. } => Inner::GroupRead(take.read.keys.iter()),
+            | Command::XtakeWithRetries { take, .. } => Inner::GroupRead(take.read.keys.iter()),
             Command::Xsettle(settle) | Command::XsettleNoting { settle, .. } => Inner::One(&settle.key),
             Command::XreadgroupWithin { read, .. } => Inner::GroupRead(read.keys.iter()),
             Command::WithRefs { command, .. }
@@ -183,12 +183,17 @@ impl Command {
     pub(super) fn own_format(&self) -> Format {
         match self {
             Command::Delivery(command) => command.format(),
+            Command::Xsettle(settle) | Command::XsettleNoting { settle, .. }
+                if matches!(settle.action, SettleAction::Together { .. }) =>
+            {
+                Format::Level10
+            }
             Command::Xsettle(settle) if settle.action == SettleAction::Unstarted => Format::Level9,
             Command::Xtake(_) | Command::Xsettle(_) => Format::Level8,
             Command::Repack(_) | Command::XtakeWithin { .. } | Command::XsettleNoting { .. } => {
                 Format::Level9
             }
-            Command::Seal(_) | Command::XtakeAlternating { .. } => Format::Level10,
+            Command::Seal(_) | Command::XtakeWithRetries { .. } => Format::Level10,
             Command::RetainBytes { .. } => Format::ColdStreams,
             Command::WithSettings { .. } => Format::StreamSettings,
             Command::InDatabase { .. }
@@ -281,7 +286,7 @@ impl Command {
             }
             Command::Xtake(take)
             | Command::XtakeWithin { take, .. }
-            | Command::XtakeAlternating { take, .. } => {
+            | Command::XtakeWithRetries { take, .. } => {
                 let names = [&take.read.group, &take.read.consumer].into_iter().chain(&take.token);
                 Cost { deliveries: 1, ..Cost::plain(strings(names)).consuming(true) }
             }
@@ -426,7 +431,7 @@ impl Command {
             // A retry that is due at once goes to a blocked worker, not to the next take of the one that has just failed.
             Command::Xsettle(settle) | Command::XsettleNoting { settle, .. }
                 if matches!(
-                    (settle.action, settle.delay_ms),
+                    (settle.action.split().0, settle.delay_ms),
                     (SettleAction::Fail | SettleAction::Silent | SettleAction::Unstarted, None | Some(0))
                 ) =>
             {
@@ -494,7 +499,7 @@ impl Command {
             | Command::Xreadgroup(..)
             | Command::Xtake(_)
             | Command::XtakeWithin { .. }
-            | Command::XtakeAlternating { .. }
+            | Command::XtakeWithRetries { .. }
             | Command::Xclaim(..)
             | Command::Xautoclaim { .. }
             | Command::Del { .. }

@@ -63,11 +63,25 @@ impl Place {
     /// The first place after all rows with the same schedule, or in the next millisecond with room. `floor` returns the
     /// highest occupied place that is not above its argument.
     pub(super) fn last_of(schedule: Schedule, cause: Cause, floor: impl Fn(Place) -> Option<Place>) -> Place {
-        let mut start = match schedule {
+        let start = match schedule {
             Schedule::Due { at_ms } => at_ms.min(PARKED_MS) << TIME_SHIFT,
             Schedule::Parked => Place::FIRST_PARKED.0,
             Schedule::Exhausted { since_ms } => EXHAUSTED_BIT | since_ms.min(PARKED_MS) << TIME_SHIFT,
         };
+        Place::last_from(start, cause, floor)
+    }
+
+    /// The first place after all parked rows. It leaves the first millisecond to the rows of [`Place::last_of`], which thus
+    /// go first. The order starts afresh after 2^37 rows, if there was never a moment without one.
+    pub(super) fn last_parked(cause: Cause, floor: impl Fn(Place) -> Option<Place>) -> Place {
+        let first = (PARKED_MS + 1) << TIME_SHIFT;
+        let end = (PARKED_MS + (1 << 19)) << TIME_SHIFT;
+        let last = floor(Place(EXHAUSTED_BIT - 1)).map(|last| last.0 & !WITHIN_MS);
+        Place::last_from(last.filter(|last| (first..end).contains(last)).unwrap_or(first), cause, floor)
+    }
+
+    /// The first place after all rows in the millisecond that begins at `start`, or in the next one with room.
+    fn last_from(mut start: u64, cause: Cause, floor: impl Fn(Place) -> Option<Place>) -> Place {
         let free = loop {
             let end = start | WITHIN_MS;
             match floor(Place(end)).filter(|last| last.0 >= start) {

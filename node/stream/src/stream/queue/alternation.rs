@@ -7,7 +7,7 @@ use crate::stream::Group;
 
 /// The fractional part of the golden ratio, in units of 2^-64. Its multiples spread evenly over that range, and so does
 /// every second or third of them. Priorities and other readers therefore cannot lock one kind of job out.
-const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+pub(super) const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 const PERCENT: u64 = u64::MAX / 100;
 
 /// What one delivery should be, if it can.

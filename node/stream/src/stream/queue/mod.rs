@@ -17,6 +17,7 @@ mod records;
 mod retry;
 mod scans;
 mod state;
+mod suspect_room;
 mod sweep;
 mod timers;
 
@@ -41,6 +42,7 @@ pub(crate) use records::{
 pub(crate) use retry::Claim;
 pub(crate) use scans::Scans;
 pub(crate) use state::JobState;
+pub(crate) use suspect_room::SuspectRoom;
 pub(crate) use timers::{TimerDebris, Timers};
 
 use super::{PENDING_ROW_BYTES, Stream};

@@ -11,6 +11,9 @@ use crate::stream::{Attempt, Cause, DELIVERIES_MAX, EntryStore, Group, Holder, P
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
+/// When a job is due that was returned without having started. It has had its turn, and so goes ahead of the other retries.
+const UNSTARTED_DUE_MS: u64 = 0;
+
 /// What a claim does to the delivery count.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Claim {
@@ -79,8 +82,14 @@ impl Group {
     }
 
     /// Parks a due retry until its ordering key allows it. [`Group::start_batch`] then delivers it.
-    pub(crate) fn park_retry(&mut self, id: EntryId, now_ms: u64) {
-        self.reschedule(id, Schedule::Parked, now_ms);
+    pub(crate) fn park_retry(&mut self, id: EntryId, now_ms: u64, rules: Rules) {
+        let Some(row) = self.pending().get(id) else { return };
+        match row.place() {
+            Some(place) if rules.has(Rule::ParkedInOrder) && place.due_ms() > Some(UNSTARTED_DUE_MS) => {
+                self.release(id, self.pending().last_parked_place(place.cause()), row.deliveries);
+            }
+            _ => self.reschedule(id, Schedule::Parked, now_ms),
+        }
     }
 
     /// Parks up to `limit` of the retries that `consumer` could get now, so that they take their turns with the new
@@ -92,6 +101,7 @@ impl Group {
         suspects: Option<u64>,
         now_ms: u64,
         limit: usize,
+        rules: Rules,
     ) {
         let wait_ms = self.policy().map_or(0, |policy| policy.ack_wait_ms);
         for id in Vec::from_iter(self.offered_retries(now_ms, Some(consumer), suspects).take(limit)) {
@@ -100,7 +110,7 @@ impl Group {
             if self.withdraw_if_gone(entries, id) {
                 continue;
             }
-            self.park_retry(id, now_ms);
+            self.park_retry(id, now_ms, rules);
             // The retry still prefers other consumers than the one at which it timed out.
             let until_ms = due_ms.map(|due_ms| due_ms.saturating_add(wait_ms));
             if let Some(failed) = failed
@@ -234,7 +244,9 @@ impl Group {
     fn abandon(&mut self, entries: &EntryStore, id: EntryId, failure: Failure) -> usize {
         let is_follower = self.end_run_at(id);
         if !is_follower && !self.withdraw_if_gone(entries, id) {
-            self.retry_at(id, failure, self.backoff_end_ms(id, failure.deliveries, failure.at_ms));
+            let deliveries = failure.deliveries.saturating_sub(self.expire_joint_retry(id).into());
+            let due_ms = self.backoff_end_ms(id, deliveries, failure.at_ms);
+            self.retry_at(id, Failure { deliveries, ..failure }, due_ms);
         }
         usize::from(!is_follower) + self.return_followers(entries, Some(failure.cause))
     }
@@ -337,17 +349,35 @@ impl Group {
         action: SettleAction,
         delay_ms: Option<u64>,
         now_ms: u64,
+        rules: Rules,
     ) {
         let Some(row) = self.pending().get(id) else { return };
+        let attempt = self.leased_attempt(id, row);
         let is_scheduled = row.place().is_some_and(|place| delay_ms.is_none() || place.is_exhausted());
+        let keeps_turn = rules.has(Rule::ParkedInOrder) && self.schedules_retries();
+        let (action, batch) = action.split();
         let (deliveries, cause, due_ms) = match action {
-            SettleAction::Silent | SettleAction::Unstarted => {
-                (row.deliveries.saturating_sub(1), self.silent_cause(id), now_ms)
+            SettleAction::Unstarted if keeps_turn => {
+                (attempt.saturating_sub(1), self.silent_cause(id), UNSTARTED_DUE_MS)
             }
-            SettleAction::Fatal => (row.deliveries, Cause::Fatal, now_ms),
+            SettleAction::Silent | SettleAction::Unstarted => {
+                (attempt.saturating_sub(1), self.silent_cause(id), now_ms)
+            }
+            SettleAction::Fatal => (attempt, Cause::Fatal, now_ms),
             _ if is_scheduled => return,
-            _ => (row.deliveries, Cause::Nack, self.backoff_end_ms(id, row.deliveries, now_ms)),
+            _ => {
+                let is_free = batch.is_some() && self.may_fail_jointly(id);
+                let counted = attempt.saturating_sub(is_free.into());
+                (counted, Cause::Nack, self.backoff_end_ms(id, counted.max(is_free.into()), now_ms))
+            }
         };
+        match (action, batch) {
+            (SettleAction::Fail, Some(jobs)) => self.split_batch(id, jobs),
+            (SettleAction::Fail, None) => self.forget_joint_retries(id),
+            (SettleAction::Silent, Some(_)) => self.postpone_batch(id),
+            (SettleAction::Silent, None) if delay_ms > Some(0) => self.postpone_alone(id),
+            _ => {}
+        }
         if self.policy.is_none() {
             self.release_without_policy(id, deliveries, cause);
         } else if !self.withdraw_if_gone(entries, id) {

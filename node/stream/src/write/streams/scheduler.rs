@@ -3,12 +3,13 @@
 
 use super::deliverable::VANISHED_MAX;
 use crate::cold::{Found, PieceRef};
-use crate::command::{Rules, Xreadgroup};
+use crate::command::{RetryOptions, Rules, Xreadgroup};
 use crate::machine::Unit;
 use crate::read::Budget;
 use crate::reply::Entries;
 use crate::stream::{
-    Attempt, BatchOptions, Claim, EntryStore, Group, Payloads, PendingRow, Place, Reader, one_more,
+    Attempt, BatchOptions, Claim, EntryStore, Group, Payloads, PendingRow, Place, Reader, SuspectRoom,
+    one_more,
 };
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -28,8 +29,7 @@ pub(super) struct ReadOptions {
     /// Whether to call [`Group::mark_suspect`] for each suspect that is delivered.
     pub(super) marks_suspects: bool,
     pub(super) portion: Option<Portion>,
-    /// RETRIES ALTERNATE.
-    pub(super) alternates: bool,
+    pub(super) retries: RetryOptions,
 }
 
 /// A part of a take with AHEAD or RUN, and the most jobs in it. They are collected in the order of their turns.
@@ -138,6 +138,10 @@ impl Progress<'_> {
         matches!(self.options.portion, Some(Portion::Buffer(_)))
     }
 
+    fn suspect_room(&self) -> SuspectRoom {
+        SuspectRoom::new(self.options.suspects, self.options.retries.together)
+    }
+
     /// The attempt that follows `earlier` deliveries.
     fn attempt_after(&self, earlier: u64) -> Attempt {
         Attempt { consumer: self.consumer, at_ms: self.unit.now_ms, deliveries: one_more(earlier) }
@@ -180,18 +184,18 @@ impl Progress<'_> {
     fn park_retries(&self, group: &mut Group) {
         let now_ms = self.unit.now_ms;
         if self.options.suspects != Some(0) {
-            group.park_due_retries(self.entries, self.consumer, None, now_ms, PARKED_MAX);
+            group.park_due_retries(self.entries, self.consumer, None, now_ms, PARKED_MAX, self.rules);
         }
         // Suspects must not use up the limit ahead of the retries that this read can deliver.
         if self.options.suspects.is_some() {
-            group.park_due_retries(self.entries, self.consumer, Some(0), now_ms, PARKED_MAX);
+            group.park_due_retries(self.entries, self.consumer, Some(0), now_ms, PARKED_MAX, self.rules);
         }
     }
 
     /// How many retries [`Progress::deliver_retries`] may examine.
     fn room_for_retries(&self, group: &Group) -> u64 {
         let room = group.room_for_retries();
-        if !self.options.alternates || group.pending().released() == 0 {
+        if !self.options.retries.alternates || group.pending().released() == 0 {
             return room;
         }
         let count = room.min(self.left);
@@ -214,7 +218,8 @@ impl Progress<'_> {
         let mut gone = Vec::new();
         let mut parked = Vec::new();
         let room = self.room_for_retries(group);
-        for id in group.offered_retries(now_ms, Some(self.consumer), self.options.suspects) {
+        let mut suspects = self.suspect_room();
+        for id in group.offered_retries(now_ms, Some(self.consumer), suspects.examined_max(self.left)) {
             let has_room = (due.len() + gone.len()) as u64 != room;
             if self.is_full() || !has_room || gone.len() + parked.len() == VANISHED_MAX {
                 break;
@@ -223,6 +228,7 @@ impl Progress<'_> {
                 None => gone.push(id),
                 Some(_) if !group.may_redeliver(id) => parked.push(id),
                 Some(_) if self.is_for_buffer() && group.awaits_last_attempt(id) => self.left = 0,
+                Some(_) if !suspects.admit_retry(group, id) => {}
                 Some(entry) => {
                     self.left -= 1;
                     self.budget.spend(Some(&entry));
@@ -251,7 +257,7 @@ impl Progress<'_> {
             }
         }
         for id in parked {
-            group.park_retry(id, now_ms);
+            group.park_retry(id, now_ms, self.rules);
         }
     }
 
@@ -261,9 +267,9 @@ impl Progress<'_> {
         let payloads = self.payloads;
         let reader = Reader { consumer: self.consumer, now_ms: self.unit.now_ms };
         let mut batch = BatchOptions {
-            suspects_left: self.options.suspects,
+            suspects: self.suspect_room(),
             is_for_buffer: self.is_for_buffer(),
-            alternates: self.options.alternates,
+            alternates: self.options.retries.alternates,
         };
         let mut sizes = LazySizes { entries, payloads, unmeasured: Vec::new(), piece_bytes: 0 };
         let mut started = Vec::new();
@@ -372,6 +378,7 @@ impl Progress<'_> {
         if self.options.marks_suspects && released.and_then(PendingRow::place).is_some_and(Place::is_suspect)
         {
             group.mark_suspect(id);
+            group.start_joint_retry(id, self.options.retries.together);
         }
         self.has_delivered = true;
         earlier

@@ -114,17 +114,17 @@ fn report(unit: &mut Unit, settle: &Xsettle, verdicts: &[Verdict]) -> QueueChang
         let pairs = settle.receipts.iter().zip(verdicts);
         pairs.filter(|(_, verdict)| **verdict == Verdict::Ok).map(|(receipt, _)| receipt)
     };
-    if matches!(settle.action, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal) {
+    if matches!(settle.action.split().0, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal) {
         let starts_ms = accepted().map(|receipt| receipt.taken_ms());
         unit.time_jobs(&settle.key, &settle.group, JobPhase::Running, starts_ms);
     }
     match settle.action {
         SettleAction::Done => QueueChange::finished(accepted().map(|receipt| receipt.id).collect()),
-        SettleAction::Fail | SettleAction::Fatal | SettleAction::Silent | SettleAction::Unstarted => {
+        SettleAction::Renew => QueueChange::ATTEMPTS,
+        _ => {
             unit.wake(&settle.key);
             QueueChange::ATTEMPTS
         }
-        SettleAction::Renew => QueueChange::ATTEMPTS,
     }
 }
 

@@ -3,7 +3,7 @@
 use super::ahead::AheadTake;
 use super::queue_change::QueueChange;
 use super::scheduler::{Delivered, ReadOptions, Scheduler};
-use crate::command::{Ahead, GroupReadId, Key, ReadLimits, Rule, Rules, Xtake};
+use crate::command::{Ahead, GroupReadId, Key, ReadLimits, RetryOptions, Rule, Rules, Xtake};
 use crate::machine::{JobPhase, Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, JobHead, Refusal, Reply};
@@ -17,12 +17,12 @@ const WAIT_MS_MAX: u64 = 365 * 86_400_000;
 const NO_ACKWAIT: &str = "ERR XTAKE needs a group with ACKWAIT, which is the length of a lease: set it with \
                           XGROUP POLICY key group ACKWAIT 30s";
 
-/// SUSPECTS, AHEAD and RUN, and RETRIES ALTERNATE.
+/// SUSPECTS, AHEAD and RUN, and RETRIES and TOGETHER.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TakeOptions {
     pub(crate) suspects: Option<u64>,
     pub(crate) ahead: Option<Ahead>,
-    pub(crate) alternates: bool,
+    pub(crate) retries: RetryOptions,
 }
 
 impl Machine {
@@ -47,6 +47,7 @@ impl Machine {
         }
         let Some(list) = list.filter(|list| !list.is_empty()) else { return Ok(Reply::NilArray) };
         let (stream, group) = self.group(key, &read.group)?;
+        let has_retry_options = options.retries != RetryOptions::default();
         Ok(list.into_jobs(|id| {
             let (receipt, attempt) = (group.receipt_of(id)?, group.pending().get(id)?.deliveries);
             let is_suspect = options.suspects.map(|_| group.was_taken_as_suspect(id));
@@ -60,6 +61,7 @@ impl Machine {
                 lease_ms,
                 error: group.error_of(id).cloned(),
                 is_suspect,
+                together: has_retry_options.then(|| group.delivered_limit(id, unit.now_ms)).flatten(),
                 record,
                 follows: group.predecessor_of(id),
                 sorts_by_fence: options.ahead.is_some(),
@@ -100,10 +102,10 @@ impl Machine {
         take: &Xtake,
         options: TakeOptions,
     ) -> Option<Entries> {
-        let TakeOptions { suspects, ahead, alternates } = options;
+        let TakeOptions { suspects, ahead, retries } = options;
         let options = ReadOptions {
             suspects,
-            alternates,
+            retries,
             marks_suspects: self.rules.has(Rule::Suspects),
             ..ReadOptions::default()
         };

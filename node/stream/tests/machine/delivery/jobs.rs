@@ -6,6 +6,7 @@ mod bounds;
 mod carriers;
 mod failures;
 mod guards;
+mod joint;
 mod quotas;
 pub(crate) mod random;
 mod receipts;
@@ -50,13 +51,20 @@ pub(super) fn with_ahead(take: Command, extra: u64, run: u64) -> Command {
     Command::XtakeWithin { take, suspects, ahead: Some(Ahead { slots, run }) }
 }
 
-/// Adds RETRIES ALTERNATE to an XTAKE.
-pub(super) fn alternating(take: Command) -> Command {
+/// Adds RETRIES and TOGETHER to an XTAKE.
+pub(super) fn with_retries(take: Command, retries: RetryOptions) -> Command {
     match take {
-        Command::Xtake(take) => Command::XtakeAlternating { take, suspects: u64::MAX, ahead: None },
-        Command::XtakeWithin { take, suspects, ahead } => Command::XtakeAlternating { take, suspects, ahead },
+        take if retries == RetryOptions::default() => take,
+        Command::Xtake(take) => Command::XtakeWithRetries { take, suspects: u64::MAX, ahead: None, retries },
+        Command::XtakeWithin { take, suspects, ahead } => {
+            Command::XtakeWithRetries { take, suspects, ahead, retries }
+        }
         other => panic!("{other:?}"),
     }
+}
+
+fn alternating(take: Command) -> Command {
+    with_retries(take, RetryOptions { alternates: true, together: 0 })
 }
 
 /// XTAKE with COUNT, AHEAD and RUN, as the consumer `a`.

@@ -5,6 +5,7 @@
 
 use super::Flow;
 use super::key::{KeyState, Lane, ShortId};
+use super::parked::ParkedDebris;
 use super::summary::{Standing, SummaryRevision};
 use super::tag::{STAGES, Stage, Tag, UNKNOWN, id_of};
 use crate::command::{Limits, PRIORITIES, SchedulerState};
@@ -23,6 +24,7 @@ const REMOVALS_FEW: u64 = 64;
 pub(crate) struct FlowDebris {
     keys: NumberDebris<KeyState>,
     names: HashDebris,
+    parked: ParkedDebris,
     sets: Vec<TupleDebris>,
     /// An estimate of their memory.
     pub(crate) bytes: u64,
@@ -33,6 +35,7 @@ impl FlowDebris {
     pub(crate) fn drop_slice(&mut self, budget: &mut usize) -> bool {
         self.keys.drop_slice(budget)
             || self.names.drop_slice(budget, drop)
+            || self.parked.drop_slice(budget, drop)
             || self.sets.iter_mut().any(|set| set.drop_slice(budget, drop))
     }
 }
@@ -41,10 +44,13 @@ impl Flow {
     pub(crate) fn into_debris(self) -> FlowDebris {
         let bytes = self.memory_bytes();
         let tables = [self.queued, self.started, self.group_usage, self.key_usage, self.grace];
-        let sets = tables.into_iter().chain([self.by_tag, self.ordinary]).chain(self.summary.into_sets());
+        let (parked, places) = self.parked.into_debris();
+        let sets =
+            tables.into_iter().chain([self.by_tag, self.ordinary, places]).chain(self.summary.into_sets());
         FlowDebris {
             keys: self.keys.into_debris(),
             names: self.by_name.into_debris(),
+            parked,
             sets: sets.map(TupleSet::into_debris).collect(),
             bytes,
         }
@@ -142,7 +148,9 @@ impl Flow {
         }
         for (id, tag) in entries {
             flow.set_tag(id, tag, true);
-            flow.set_suspect(id, tag, self.is_suspect(id, tag));
+            if let Some(place) = self.parked.place_of(id) {
+                flow.set_place(id, tag, place);
+            }
         }
         flow
     }

@@ -8,7 +8,7 @@ use super::turns::{Demand, Reader, Rooms};
 use super::{Flow, FlowDebris};
 use crate::command::{Limits, Rule, Rules, Selection};
 use crate::stream::queue::alternation::Preference;
-use crate::stream::{EntryStore, Group, PendingRow};
+use crate::stream::{EntryStore, Group, PendingRow, SuspectRoom};
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
 use core::iter::from_fn;
@@ -33,8 +33,7 @@ pub(super) fn stage_of(row: PendingRow) -> Stage {
 
 /// What a reader asks of [`Group::start_batch`].
 pub(crate) struct BatchOptions {
-    /// How many more suspects it takes, if that is limited.
-    pub(crate) suspects_left: Option<u64>,
+    pub(crate) suspects: SuspectRoom,
     /// Whether to stop before a last attempt.
     pub(crate) is_for_buffer: bool,
     /// RETRIES ALTERNATE.
@@ -62,13 +61,13 @@ impl Flow {
         self.note_cause(id, row);
     }
 
-    /// Derives from its pending row whether a parked entry is a suspect.
+    /// Derives from its pending row whether a parked entry is a suspect, and its order in its lane.
     #[inline]
     pub(super) fn note_cause(&mut self, id: EntryId, row: Option<PendingRow>) {
         if let Some(place) = row.and_then(PendingRow::place).filter(|place| place.is_parked())
             && let Some(tag) = self.tag_of(id)
         {
-            self.set_suspect(id, tag, place.is_suspect());
+            self.set_place(id, tag, place);
         }
     }
 
@@ -306,6 +305,7 @@ impl Group {
                 rooms,
                 busy_lanes_keep_turns: false,
                 preference: Preference::Usual,
+                retries_in_order: false,
                 is_withheld: withholds.then_some(&is_withheld),
             },
         ))
@@ -333,7 +333,7 @@ impl Group {
         started: &mut Vec<(EntryId, bool)>,
         mut wants_more: impl FnMut(EntryId) -> bool,
     ) -> Option<()> {
-        let mut rooms = self.rooms(options.suspects_left);
+        let mut rooms = self.rooms(options.suspects.left());
         let chosen = if self.index().is_none() {
             let id = self.flow.as_deref_mut().filter(|_| rooms.new > 0)?.take_unindexed()?;
             self.count_delivery(id, reader.now_ms, rules);
@@ -345,7 +345,12 @@ impl Group {
             let alternates = options.alternates;
             let choose = |flow: &Flow, demand: Demand<'_>| {
                 let preference = if alternates { Preference::of(flow.state.turn) } else { Preference::Usual };
-                flow.choose(&Demand { busy_lanes_keep_turns, preference, ..demand })
+                flow.choose(&Demand {
+                    busy_lanes_keep_turns,
+                    preference,
+                    retries_in_order: alternates,
+                    ..demand
+                })
             };
             while let Some(choice) = self.with_demand(Some(reader), rooms, choose)? {
                 if options.is_for_buffer
@@ -354,13 +359,14 @@ impl Group {
                 {
                     break;
                 }
-                let flow = self.flow.as_deref_mut()?;
-                if let Some(left) = options.suspects_left.as_mut()
-                    && flow.is_suspect(choice.id, choice.tag)
-                {
-                    *left -= 1;
-                    rooms.skips_suspects = *left == 0;
+                if self.flow.as_deref()?.is_suspect(choice.id, choice.tag) {
+                    let is_admitted = options.suspects.admit(self, choice.id);
+                    rooms.skips_suspects = options.suspects.left() == Some(0);
+                    if !is_admitted {
+                        continue;
+                    }
                 }
+                let flow = self.flow.as_deref_mut()?;
                 flow.start(&mut batch, &choice, reader.now_ms, rules);
                 rooms.spend(choice.tag.stage == Stage::Queued, flow.allowance());
                 if !wants_more(choice.id) || flow.is_level7() {

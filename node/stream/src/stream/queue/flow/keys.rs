@@ -7,6 +7,7 @@ use super::summary::{Ranking, Standing};
 use super::tag::{Level, Stage, Tag, UNKNOWN};
 use super::{Flow, level7};
 use crate::containers::TupleSet;
+use crate::stream::Place;
 use weir_types::EntryId;
 
 impl Flow {
@@ -126,6 +127,7 @@ impl Flow {
         added.inspect(|(_, tag)| self.count_rows(*tag, 1));
         if let Some((id, tag)) = removed.filter(|(_, tag)| tag.stage == Stage::Parked) {
             self.ordinary.remove(tag.row(id));
+            self.parked.remove(id, tag);
         }
         if let Some((id, tag)) = added.filter(|(_, tag)| tag.stage == Stage::Parked) {
             self.ordinary.insert(tag.row(id));
@@ -166,10 +168,14 @@ impl Flow {
         tag.stage == Stage::Parked && self.ordinary.ceiling(tag.row(id)) != Some(tag.row(id))
     }
 
-    /// Records whether an entry is a suspect, if it is parked. An entry with a new tag counts as ordinary until this is called.
+    /// Records the place of an entry, if it is parked. Until then, an entry with a new tag counts as no suspect.
     #[inline]
-    pub(super) fn set_suspect(&mut self, id: EntryId, tag: Tag, is_suspect: bool) {
-        if tag.stage == Stage::Parked && self.ordinary.set(tag.row(id), !is_suspect) {
+    pub(super) fn set_place(&mut self, id: EntryId, tag: Tag, place: Place) {
+        if tag.stage != Stage::Parked {
+            return;
+        }
+        self.parked.insert(id, tag, place);
+        if self.ordinary.set(tag.row(id), !place.is_suspect()) {
             self.update_key(tag.key, |_| {});
         }
     }
@@ -237,6 +243,8 @@ impl Flow {
         }
         if tag.stage == Stage::Queued {
             add(&mut self.queued_by_level[tag.level.index()]);
+        } else if tag.stage == Stage::Parked {
+            self.parked.count_tagged(more);
         }
     }
 }

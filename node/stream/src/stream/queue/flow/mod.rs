@@ -17,6 +17,7 @@
 //! | `records`, `paging`, `report`, `ready` | serialization and statistics |
 //! | `keys` | moves entries between stages, and keeps the derived state consistent |
 //! | `gate`, `summary` | what one key may deliver, and which keys are ready |
+//! | `parked` | the order in which the retries of each lane became due |
 //! | `key`, `name`, `tag` | the state of one key and of one entry |
 //! | `validate` | checks the invariants |
 //! | `level7`, `downgrade` | the frozen rules of format level 7, and records for a reader at that level |
@@ -35,6 +36,7 @@ mod keys;
 mod level7;
 mod name;
 mod paging;
+mod parked;
 mod placement;
 mod rates;
 mod ready;
@@ -59,6 +61,7 @@ use crate::command::{FlowState, Limits, PRIORITIES, SchedulerState, Selection};
 use crate::containers::{HashIndex, NumberMap, TupleSet};
 use deferred::Deferred;
 use key::KeyState;
+use parked::ParkedOrder;
 use summary::Summary;
 use tag::STAGES;
 
@@ -89,6 +92,7 @@ pub(crate) struct Flow {
     /// The rows of `by_tag` that are parked and are not suspects. The pending list has their causes. The estimate for a
     /// released row covers their memory.
     ordinary: TupleSet,
+    parked: ParkedOrder,
     /// Finds a key by the hash of its name.
     by_name: HashIndex,
     summary: Summary,
@@ -138,13 +142,14 @@ impl Flow {
     pub(crate) fn memory_bytes(&self) -> u64 {
         const KEY: u64 = 136;
         const ROW: u64 = 8;
+        const PARKED: u64 = 64;
         // The codes of an entry grow with the number of keys.
         let entry = 4 + u64::from(self.keys.len().max(1).ilog2()) / 2;
         let rows =
             self.group_usage.len() + self.key_usage.len() + self.grace.len() + self.summary.pauses.len();
         let keys = self.keys.len() as u64 * KEY + self.key_bytes;
         let deferred = self.deferred.ids.memory_bytes() + self.deferred.bookmark_bytes;
-        let tables = self.tracked() * entry + keys + rows * ROW + deferred;
+        let tables = self.tracked() * entry + keys + rows * ROW + deferred + self.parked.tagged() * PARKED;
         (size_of::<Flow>() + self.selection().bytes()) as u64 + tables
     }
 }

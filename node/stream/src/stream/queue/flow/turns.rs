@@ -71,6 +71,8 @@ pub(super) struct Demand<'a> {
     pub(super) busy_lanes_keep_turns: bool,
     /// It too affects only which entry is next.
     pub(super) preference: Preference,
+    /// Whether a lane offers the retry that has waited longest, instead of the one with the lowest ID. Likewise.
+    pub(super) retries_in_order: bool,
     /// Whether a retry is meant for other consumers. `None` if no retry is.
     pub(super) is_withheld: Option<&'a dyn Fn(EntryId) -> bool>,
 }
@@ -90,11 +92,23 @@ impl Demand<'_> {
             false => gate.head(lane, Stage::Parked),
         });
         match retry.flatten() {
-            Some((id, _)) if self.is_withheld.is_some_and(|is_withheld| is_withheld(id)) => {}
-            Some(retry) => return Some(retry),
+            Some((id, _)) if self.is_withheld(id) => {}
+            Some((id, tag)) => return Some((self.longest_waiting(flow, gate, tag).unwrap_or(id), tag)),
             None => {}
         }
         self.new_entry(gate, lane)
+    }
+
+    fn is_withheld(&self, id: EntryId) -> bool {
+        self.is_withheld.is_some_and(|is_withheld| is_withheld(id))
+    }
+
+    /// The retry with `tag` that goes before the one with the lowest ID, unless the order of the key binds.
+    fn longest_waiting(&self, flow: &Flow, gate: &Gate<'_>, tag: Tag) -> Option<EntryId> {
+        if !self.retries_in_order || gate.is_ordered() || gate.is_overfull() {
+            return None;
+        }
+        flow.parked.first(tag, self.rooms.skips_suspects).filter(|id| !self.is_withheld(*id))
     }
 
     /// The first queued entry of a ready lane, if it can start.

@@ -98,6 +98,8 @@ impl Flow {
         same("the queued entries by priority", self.queued_by_level, rebuilt.queued_by_level)?;
         same("the totals of the ordering keys", self.summary.totals, rebuilt.summary.totals)?;
         same_rows("the index of ordinary retries", self.ordinary.iter(), rebuilt.ordinary.iter())?;
+        same_rows("the order of parked retries", self.parked.rows(), rebuilt.parked.rows())?;
+        same_rows("the places of parked retries", self.parked.places(), rebuilt.parked.places())?;
         same_rows("the index of pauses", self.summary.pauses.iter(), rebuilt.summary.pauses.iter())?;
         let derived = |(number, key): (u64, &KeyState)| {
             (number, key.used, Vec::from_iter(key.lanes.iter().map(|lane| (lane.counts, lane.next))))

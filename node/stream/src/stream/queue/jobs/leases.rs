@@ -166,7 +166,7 @@ impl Group {
                         }
                         Verdict::Stale
                     }
-                    _ => self.settle_one(entries, settle, *one, now_ms, until_ms),
+                    _ => self.settle_one(entries, settle, *one, (now_ms, until_ms), rules),
                 };
             return receipts.iter().map(settle_one).collect();
         };
@@ -192,8 +192,8 @@ impl Group {
         entries: &EntryStore,
         settle: &Xsettle,
         receipt: JobReceipt,
-        now_ms: u64,
-        until_ms: u64,
+        (now_ms, until_ms): (u64, u64),
+        rules: Rules,
     ) -> Verdict {
         if settle.action == SettleAction::Renew {
             return if self.renew(receipt, now_ms) { Verdict::Ok } else { Verdict::Stale };
@@ -226,7 +226,7 @@ impl Group {
             SettleAction::Done => _ = self.finish(receipt.id),
             action => {
                 if !self.end_run_at(receipt.id) {
-                    self.end_attempt(entries, receipt.id, action, settle.delay_ms, now_ms);
+                    self.end_attempt(entries, receipt.id, action, settle.delay_ms, now_ms, rules);
                     self.end_lease(receipt.id);
                 }
                 self.return_followers(entries, None);
@@ -255,8 +255,13 @@ impl Group {
         if row.place().is_some_and(|place| place.is_exhausted() || !may_revive()) {
             return false;
         }
-        let attempt = Attempt { consumer: lease.consumer, at_ms: now_ms, deliveries: row.deliveries };
+        let attempt = Attempt {
+            consumer: lease.consumer,
+            at_ms: now_ms,
+            deliveries: self.leased_attempt(receipt.id, row),
+        };
         self.deliver_renewed(receipt.id, attempt);
+        self.renew_joint_retry(receipt.id);
         self.keep_alive(lease.consumer, now_ms);
         true
     }

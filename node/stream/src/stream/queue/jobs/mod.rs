@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `leases` | issues receipts, and applies XSETTLE to them |
 //! | `runs` | keeps the order among the leases of one ordering key |
+//! | `joint` | lets jobs that failed together run together, and splits them after further failures |
 //! | `ages` | derives the start of an attempt from its receipt |
 //! | `settled` | remembers the settled receipts for a while |
 //! | `payloads` | holds the contents of replayed entries |
@@ -15,6 +16,7 @@
 
 mod ages;
 mod errors;
+mod joint;
 mod leases;
 mod options;
 mod payloads;
@@ -28,7 +30,7 @@ pub(crate) use leases::Verdict;
 pub(crate) use payloads::Payloads;
 pub(crate) use rows::{RowPosition, job_changes};
 
-use crate::command::{JobsHeader, LastTake, Lease, Losses, Quota};
+use crate::command::{JobsHeader, JointRetry, LastTake, Lease, Losses, Quota};
 use crate::containers::CowMap;
 use crate::stream::Group;
 use alloc::sync::Arc;
@@ -42,13 +44,14 @@ use weir_types::EntryId;
 
 /// The job state of a group. It is created by the first XTAKE, JITTER, option, replay, quota or loss.
 ///
-/// Invariant: an entry with a lease, an error text or a payload is pending.
+/// Invariant: an entry with a lease, a joint retry, an error text or a payload is pending.
 #[derive(Clone, Default)]
 pub(crate) struct Jobs {
     header: JobsHeader,
     leases: CowMap<EntryId, Lease>,
     /// The entries in `leases` that were suspects when they were taken. A pending row shows that only while it is released.
     suspects: CowMap<EntryId, ()>,
+    joint: CowMap<EntryId, JointRetry>,
     pub(crate) runs: Runs,
     errors: Errors,
     quota: Option<Quota>,
@@ -58,6 +61,8 @@ pub(crate) struct Jobs {
     /// By the number of the consumer.
     last_takes: CowMap<u32, Arc<LastTake>>,
     settled: Settled,
+    /// The number of [`JointRetry::Postponed`] rows.
+    postponed: u64,
     /// The size of the values in `last_takes`.
     take_bytes: u64,
     /// The size of the values in `payloads`.
@@ -69,7 +74,8 @@ impl Jobs {
         const LEASE: usize = 40;
         const VALUE: usize = 80;
         let values = self.payloads.0.len() + self.last_takes.len();
-        let tables = size_of::<Jobs>() + (self.leases.len() + self.suspects.len()) * LEASE + values * VALUE;
+        let leases = self.leases.len() + self.suspects.len() + self.joint.len();
+        let tables = size_of::<Jobs>() + leases * LEASE + values * VALUE;
         tables as u64
             + self.runs.memory_bytes()
             + self.take_bytes
@@ -82,11 +88,16 @@ impl Jobs {
     pub(crate) fn end_lease(&mut self, id: EntryId) {
         self.leases.remove(&id);
         self.suspects.remove(&id);
+        self.end_joint_retry(id);
     }
 
     /// Removes everything about an entry that has left the pending list.
     pub(crate) fn forget_entry(&mut self, id: EntryId) {
-        self.end_lease(id);
+        self.leases.remove(&id);
+        self.suspects.remove(&id);
+        if !self.joint.is_empty() {
+            self.set_joint(id, None);
+        }
         self.runs.unlink(id);
         self.errors.set(id, None);
         self.set_payload(id, None);
@@ -95,7 +106,9 @@ impl Jobs {
     /// Removes all receipts, live and settled. Later fences are still higher than theirs.
     pub(crate) fn forget_receipts(&mut self) {
         self.take_bytes -= self.last_takes.iter().map(|(_, take)| take.bytes() as u64).sum::<u64>();
-        (self.leases, self.suspects, self.runs, self.last_takes, self.settled) = Default::default();
+        self.postponed = 0;
+        (self.leases, self.suspects, self.joint, self.runs, self.last_takes, self.settled) =
+            Default::default();
     }
 
     pub(crate) fn set_last_take(&mut self, consumer: u32, take: Option<LastTake>) {

@@ -2,7 +2,7 @@
 
 use super::Jobs;
 use super::options::Options;
-use crate::command::{JobRow, LastTake};
+use crate::command::{JobRow, JointRetry, LastTake};
 use crate::containers::{Block, Start, Tuple};
 use crate::stream::Group;
 use alloc::{boxed::Box, vec::Vec};
@@ -25,6 +25,7 @@ fn key_of(row: &JobRow) -> Tuple {
         | JobRow::Error(id, _)
         | JobRow::Payload(id, _)
         | JobRow::Suspect(id, _)
+        | JobRow::Joint(id, _)
         | JobRow::Follows(id, _) => [id.ms, id.seq, 0],
         JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
         JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
@@ -69,6 +70,7 @@ impl Jobs {
             9 => Box::new((self.losses.count > 0).then_some(JobRow::Losses(self.losses)).into_iter()),
             10 => Box::new(self.suspects.iter_from(from).map(|(id, ())| JobRow::Suspect(*id, true))),
             11 => Box::new(self.options.rows_since(Options::default()).into_iter()),
+            12 => Box::new(self.joint.iter_from(from).map(|(id, joint)| JobRow::Joint(*id, Some(*joint)))),
             _ => return None,
         })
     }
@@ -82,6 +84,7 @@ impl Jobs {
         let settled = self.settled.by_fence.differences(old.map(|old| &old.settled.by_fence));
         let expiry = self.settled.by_expiry.differences(old.map(|old| &old.settled.by_expiry));
         let suspects = self.suspects.edits(old.map(|old| &old.suspects));
+        let joint = self.joint.edits(old.map(|old| &old.joint));
         let links = self.runs.predecessors.edits(old.map(|old| &old.runs.predecessors));
         (leases.map(|(id, lease)| JobRow::Lease(id, lease.copied())))
             .chain(errors.map(|(id, text)| JobRow::Error(id, text.cloned())))
@@ -101,6 +104,7 @@ impl Jobs {
                     .then_some(JobRow::Losses(self.losses)),
             )
             .chain(suspects.map(|(id, mark)| JobRow::Suspect(id, mark.is_some())))
+            .chain(joint.map(|(id, joint)| JobRow::Joint(id, joint.copied())))
     }
 }
 
@@ -149,6 +153,16 @@ impl Group {
                 JobRow::Header(None) => self.jobs = None,
                 JobRow::Lease(id, lease) => _ = jobs.leases.set(*id, *lease),
                 JobRow::Suspect(id, present) => _ = jobs.suspects.set(*id, present.then_some(())),
+                JobRow::Joint(
+                    _,
+                    Some(JointRetry::Limited(0) | JointRetry::Expired(0) | JointRetry::Postponed(0)),
+                ) => return None,
+                JobRow::Joint(_, Some(JointRetry::Running { limit, next_limit }))
+                    if !(1..=*limit).contains(next_limit) =>
+                {
+                    return None;
+                }
+                JobRow::Joint(id, joint) => jobs.set_joint(*id, *joint),
                 JobRow::Error(id, text) => jobs.errors.set(*id, text.as_deref()),
                 JobRow::Payload(id, fields) => jobs.set_payload(*id, fields.as_deref()),
                 JobRow::LastTake(consumer, take) => jobs.set_last_take(*consumer, take.clone()),

@@ -105,7 +105,7 @@ impl Group {
     /// Whether `settle` must wait for the predecessor of `id`. Only a renewal and a plain return need not.
     pub(super) fn is_early(&self, settle: &Xsettle, id: EntryId) -> bool {
         let is_result =
-            matches!(settle.action, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal);
+            matches!(settle.action.split().0, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal);
         (is_result || settle.guard || settle.delay_ms.is_some()) && self.predecessor_of(id).is_some()
     }
 

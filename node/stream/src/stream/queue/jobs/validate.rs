@@ -2,6 +2,7 @@
 
 use super::{Jobs, job_changes};
 use crate::base::{Validity, require, same};
+use crate::command::JointRetry;
 use crate::stream::Group;
 use alloc::vec::Vec;
 
@@ -26,7 +27,8 @@ impl Group {
             rebuilt.restore_jobs(&Vec::from_iter(job_changes(None, self))).is_some(),
             "a row is malformed"
         );
-        let sizes = |jobs: &Jobs| (jobs.memory_bytes(), jobs.payload_bytes, jobs.errors.long_count());
+        let sizes =
+            |jobs: &Jobs| (jobs.memory_bytes(), jobs.payload_bytes, jobs.errors.long_count(), jobs.postponed);
         same("the size of the job state", Some(sizes(jobs)), rebuilt.jobs.as_deref().map(sizes))
     }
 
@@ -39,6 +41,14 @@ impl Group {
         }
         for (id, ()) in jobs.suspects.iter() {
             require!(jobs.leases.contains_key(id), "{id} was taken as a suspect, but has no lease");
+        }
+        for (id, joint) in jobs.joint.iter() {
+            let fits = match joint {
+                JointRetry::Limited(_) | JointRetry::Postponed(_) => self.pending().get(*id).is_some(),
+                JointRetry::Running { .. } => jobs.suspects.contains_key(id),
+                JointRetry::Expired(_) => jobs.suspects.contains_key(id) && !self.is_running(*id),
+            };
+            require!(fits, "{id} has the joint retry {joint:?}, which does not fit its row or lease");
         }
         for (follower, predecessor) in jobs.runs.predecessors.iter() {
             for id in [follower, predecessor] {

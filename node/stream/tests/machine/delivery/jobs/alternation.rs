@@ -102,6 +102,29 @@ fn a_lane_with_a_retry_and_a_backlog_starves_neither_beside_postponed_keys() {
 }
 
 #[test]
+fn jobs_that_are_always_due_do_not_starve_the_later_retries_of_their_lane() {
+    for layout in [Layout::NoIndex, Layout::NoKeys, Layout::OneWideKey] {
+        let mut shard = with_postponed(layout, 30);
+        let started = start_jobs(&mut shard, 30, || alternating(xtake("g", "a", 1, None)));
+        let retries = Vec::from_iter(started.iter().map(|id| id.ms).filter(|ms| *ms <= 30).take(60));
+        assert_eq!(retries, Vec::from_iter((1..=30).chain(1..=30)), "{layout:?}");
+    }
+}
+
+#[test]
+fn a_job_that_is_returned_unstarted_goes_ahead_of_the_postponed_ones() {
+    for layout in [Layout::NoKeys, Layout::OneWideKey] {
+        let mut shard = with_postponed(layout, 1000);
+        let taken = Vec::from_iter(shard.jobs(alternating(xtake("g", "a", 10, None))).iter().map(receipt_of));
+        let (healthy, postponed) = taken.into_iter().partition::<Vec<_>, _>(|receipt| receipt.id.ms > 1000);
+        shard.settle(SettleAction::Silent, &postponed);
+        shard.settle(SettleAction::Unstarted, &healthy);
+        let started = start_jobs(&mut shard, 1000, || alternating(xtake("g", "a", 1, None)));
+        assert!(healthy.iter().all(|receipt| started[..16].contains(&receipt.id)), "{layout:?}: {started:?}");
+    }
+}
+
+#[test]
 fn the_shares_do_not_depend_on_the_gaps_between_ids() {
     for gap in [19, 87, 89, 231, 500, 1000, 60_000] {
         let mut shard =

@@ -46,7 +46,7 @@ impl Random {
                 token: None,
                 suspects: None,
                 ahead: None,
-                alternates: false,
+                retries: Default::default(),
             }),
             (6..10, Some(group), _) if !group.jobs.issued.is_empty() => {
                 in_group(JobStep::Note(self.settle(model, "g")))

@@ -29,8 +29,8 @@ impl Random {
         let (count, extra) = self.pick(&[(0, 2), (0, 9), (1, 1), (1, 12), (2, 6), (9, 0)]);
         let ahead = Some(Ahead { extra, run: self.pick(&[1, 2, 4, 9]) });
         let (token, suspects) = (self.pick(&[None, None, Some("t")]), self.pick(&[None, Some(0), Some(1)]));
-        let alternates = self.alternates(model);
-        Step::In(group, GroupStep::Job(JobStep::Take { consumer, count, token, suspects, ahead, alternates }))
+        let retries = self.retry_options(model);
+        Step::In(group, GroupStep::Job(JobStep::Take { consumer, count, token, suspects, ahead, retries }))
     }
 }
 

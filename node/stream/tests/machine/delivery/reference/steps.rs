@@ -12,7 +12,7 @@ use crate::dump::{dump, restore};
 use crate::support::*;
 use weir_stream::delivery::{
     Cron, DeliveryCommand, JobReceipt, JobRelation, LimitsChange, Note, PolicyChange, Quota, Rate, Repeat,
-    SelectionChange, SettleAction, Xsettle, Xsubmit,
+    RetryOptions, SelectionChange, SettleAction, Xsettle, Xsubmit,
 };
 use weir_stream::*;
 
@@ -100,9 +100,10 @@ impl Random {
         let id = if self.below(2) == 0 { self.id(model) } else { self.pending(model, group) };
         match self.below(16) {
             0..6 if has_receipts => JobStep::Settle(self.settle(model, group)),
-            6..9 if has_receipts => {
-                JobStep::Commit { guard: self.settle(model, group), fails: self.below(4) == 0 }
-            }
+            6..9 if has_receipts => JobStep::Commit {
+                guard: Settle { batch: None, ..self.settle(model, group) },
+                fails: self.below(4) == 0,
+            },
             // A replay has the fields of its original. IDs that XSETID could free for another entry are left out.
             9 | 10 if id.0 < model.now || id > model.last_id => {
                 JobStep::Replay(id, model.entries.get(&id).map_or(model.steps, |entry| entry.value))
@@ -111,20 +112,24 @@ impl Random {
                 let suspects =
                     if model.is_level9 { self.pick(&[None, Some(0), Some(0), Some(1)]) } else { None };
                 let count = 1 + self.below(4);
+                let suspects = suspects.filter(|_| !model.is_level10 || self.below(3) > 0);
                 JobStep::Take {
                     consumer,
                     count,
                     token,
                     suspects,
                     ahead: None,
-                    alternates: self.alternates(model),
+                    retries: self.retry_options(model),
                 }
             }
         }
     }
 
-    pub(super) fn alternates(&mut self, model: &Model) -> bool {
-        model.is_level10 && self.below(4) > 0
+    pub(super) fn retry_options(&mut self, model: &Model) -> RetryOptions {
+        match model.is_level10 {
+            true => RetryOptions { alternates: self.below(4) > 0, together: self.pick(&[0, 2, 16, 100]) },
+            false => RetryOptions::default(),
+        }
     }
 
     /// Most of its receipts are live, and the others recent.
@@ -141,8 +146,10 @@ impl Random {
         let action = if model.is_level9 && self.below(5) == 0 { "unstarted" } else { action };
         let delay = self.pick(&[None, None, Some(0), Some(9), Some(10), Some(200)]);
         let error = self.pick(&[None, Some("refused"), Some("timeout"), Some("")]);
+        let batch = if model.is_level10 { self.pick(&[None, Some(3), Some(40)]) } else { None };
         Settle {
             action,
+            batch: batch.filter(|_| matches!(action, "fail" | "silent")),
             delay: delay.filter(|_| matches!(action, "fail" | "silent" | "unstarted")),
             error: error.filter(|_| !matches!(action, "done" | "renew")),
             receipts,
@@ -276,6 +283,9 @@ fn submit_command(job: &Submission, number: u64) -> Command {
 
 fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
     let action = match settle.action {
+        name if settle.batch.is_some() => {
+            SettleAction::Together { is_silent: name == "silent", jobs: settle.batch.unwrap() }
+        }
         "done" => SettleAction::Done,
         "fail" => SettleAction::Fail,
         "fatal" => SettleAction::Fatal,
@@ -291,12 +301,12 @@ fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
 
 fn job_command(group: Name, step: &JobStep, number: u64) -> Command {
     match *step {
-        JobStep::Take { consumer, count, token, suspects, ahead, alternates } => {
+        JobStep::Take { consumer, count, token, suspects, ahead, retries } => {
             let mut take = with_suspects(xtake(group, consumer, count, token), suspects);
             if let Some(ahead) = ahead {
                 take = with_ahead(take, ahead.extra, ahead.run);
             }
-            if alternates { crate::delivery::jobs::alternating(take) } else { take }
+            crate::delivery::jobs::with_retries(take, retries)
         }
         JobStep::Settle(ref settle) => settle_command(group, settle, false),
         JobStep::Note(ref settle) => with_notes(

@@ -2,7 +2,8 @@
 
 use super::flow::PARKED;
 use super::{Ahead, Entry, FATAL, Group, Id, Model, Name, Row, TOKEN_LIFETIME_MS, fields, flag, list, text};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use weir_stream::delivery::RetryOptions;
 
 /// An ID and a fence.
 pub(crate) type Receipt = (Id, u64);
@@ -15,7 +16,7 @@ pub(crate) enum JobStep {
         token: Option<Name>,
         suspects: Option<u64>,
         ahead: Option<Ahead>,
-        alternates: bool,
+        retries: RetryOptions,
     },
     Settle(Settle),
     /// XSETTLE with a note for each receipt: the number of the step plus the receipt's position.
@@ -34,6 +35,8 @@ pub(crate) struct Settle {
     pub(crate) action: Name,
     pub(crate) delay: Option<u64>,
     pub(crate) error: Option<Name>,
+    /// TOGETHER, for `fail` and `silent`.
+    pub(crate) batch: Option<u32>,
     pub(crate) receipts: Vec<Receipt>,
 }
 
@@ -58,6 +61,19 @@ pub(crate) struct Jobs {
     pub(super) started_suspects: Vec<Id>,
     /// Whether the current take has RETRIES ALTERNATE.
     pub(super) alternates: bool,
+    /// Its TOGETHER.
+    together: u64,
+    /// How many suspects a job may run with, if that was lowered.
+    limits: BTreeMap<Id, u64>,
+    joint: BTreeMap<Receipt, Joint>,
+    /// The jobs whose whole batch was postponed.
+    postponed: BTreeSet<Id>,
+}
+
+/// An attempt that is a joint retry.
+struct Joint {
+    next_limit: u64,
+    has_expired: bool,
 }
 
 impl Jobs {
@@ -70,9 +86,37 @@ impl Jobs {
         row.is_suspect() && self.suspects_left == Some(0)
     }
 
+    fn limit(&self, id: Id) -> u64 {
+        self.limits.get(&id).copied().unwrap_or(10_000)
+    }
+
+    /// How many suspects the current take may have if `id` is one of them.
+    pub(super) fn company_max(&self, id: Id) -> u64 {
+        if self.together > 1 { self.limit(id) } else { u64::MAX }
+    }
+
+    fn live_joint(&mut self, id: Id) -> Option<&mut Joint> {
+        self.joint.get_mut(self.live.keys().find(|receipt| receipt.0 == id)?)
+    }
+
+    /// Lowers the job's limit if its attempt was a joint retry, and returns whether it was.
+    pub(super) fn expire_joint(&mut self, id: Id) -> bool {
+        let Some(joint) = self.live_joint(id) else { return false };
+        joint.has_expired = true;
+        let limit = joint.next_limit;
+        self.limits.insert(id, limit);
+        true
+    }
+
+    /// 1 if the pending row no longer counts this attempt.
+    fn uncounted(&self, receipt: Receipt) -> u64 {
+        self.joint.get(&receipt).is_some_and(|joint| joint.has_expired).into()
+    }
+
     pub(super) fn start_suspect(&mut self, id: Id) {
-        self.suspects_left = self.suspects_left.map(|left| left - 1);
         self.started_suspects.push(id);
+        let room = self.company_max(id).saturating_sub(self.started_suspects.len() as u64);
+        self.suspects_left = self.suspects_left.map(|left| left.saturating_sub(1).min(room));
     }
 
     pub(super) fn silent_reason(&self, receipt: Receipt) -> Name {
@@ -96,6 +140,8 @@ impl Jobs {
     pub(super) fn keep_only(&mut self, pending: &BTreeMap<Id, Row>) {
         self.live.retain(|(id, _), _| pending.contains_key(id));
         self.errors.retain(|id, _| pending.contains_key(id));
+        self.postponed.retain(|id| pending.contains_key(id));
+        self.limits.retain(|id, _| pending.contains_key(id));
         self.cancelled.retain(|id| pending.contains_key(id));
         self.payloads.retain(|id, _| pending.contains_key(id));
     }
@@ -109,6 +155,11 @@ impl Jobs {
         let receipt = (id, self.issued.last().map_or(0, |last| last.1 + 1).max(now * 1024));
         self.issued.push(receipt);
         self.suspects.extend(self.started_suspects.contains(&id).then_some(receipt));
+        let size = self.together.min(self.limit(id));
+        if size > 1 && self.started_suspects.contains(&id) {
+            self.postponed.remove(&id);
+            self.joint.insert(receipt, Joint { next_limit: size.div_ceil(8), has_expired: false });
+        }
         self.live.insert(receipt, consumer);
         receipt
     }
@@ -137,13 +188,15 @@ impl Group {
         if owner.is_none() && (exhausted || !self.may_start(id) || !self.may_retry(id)) {
             return false;
         }
+        let deliveries = deliveries + if owner.is_none() { self.jobs.uncounted(receipt) } else { 0 };
         self.pending.insert(id, Row { owner: Some(consumer), deliveries, at: now, ..Row::default() });
         self.seen.insert(consumer, now);
         true
     }
 
     /// FAIL, FATAL, SILENT or UNSTARTED.
-    fn give_back(&mut self, receipt @ (id, _): Receipt, action: Name, delay: Option<u64>, now: u64) {
+    fn give_back(&mut self, receipt @ (id, _): Receipt, settle: &Settle, now: u64) {
+        let Settle { action, delay, batch, .. } = *settle;
         let (row, has_policy) = (self.pending[&id].clone(), self.policy.is_some());
         // A lease that has expired, or was renewed at a later time, gets no refund.
         if action == "unstarted" && row.owner.is_some() && row.at == receipt.1 / 1024 {
@@ -152,12 +205,40 @@ impl Group {
         if self.cut_run_at(id) {
             return;
         }
+        let uncounted = if row.owner.is_none() { self.jobs.uncounted(receipt) } else { 0 };
+        let row = Row { deliveries: row.deliveries + uncounted, ..row };
+        let keeps_turn = self.flow.is_level10 && self.flow.is_indexed();
+        // The timeout has already counted as this attempt's failure.
+        if action == "fail" && (row.exhausted || row.owner.is_none() && delay.is_none()) {
+            return;
+        }
+        let limit = self.jobs.limit(id);
+        let is_postponed_alone = action == "silent" && batch.is_none() && delay > Some(0);
+        if (action == "fail" || is_postponed_alone) && self.jobs.postponed.remove(&id) && is_postponed_alone {
+            self.jobs.limits.insert(id, 1);
+        }
+        match batch.map(u64::from) {
+            Some(_) if action == "silent" => _ = self.jobs.postponed.insert(id),
+            Some(_) if limit == 10_000 => _ = self.jobs.limits.insert(id, 9999),
+            Some(jobs) if limit == 9999 => _ = self.jobs.limits.insert(id, jobs),
+            Some(jobs) => _ = self.jobs.limits.insert(id, limit.min(jobs).div_ceil(8)),
+            None if action == "fail" => _ = self.jobs.limits.remove(&id),
+            None => {}
+        }
         let row = match (action, delay) {
-            // The timeout has already counted as this attempt's failure.
-            ("fail", None) if row.owner.is_none() => return,
-            ("fail", _) if row.exhausted => return,
+            ("fail", _) if batch.is_some() && (2..10_000).contains(&limit) => {
+                let backoff = self.policy.as_ref().filter(|_| delay.is_none()).map_or(0, |policy| {
+                    policy.backoff[policy.backoff.len().min(row.deliveries.max(2) as usize - 1) - 1]
+                });
+                let row = self.release(id, row.deliveries - 1, "nack", now);
+                row.at += if backoff > 0 && !row.exhausted { backoff + 1 } else { 0 };
+                row
+            }
             ("fail", None) if has_policy => self.fail(id, "nack", now),
             ("fail", _) => self.release(id, row.deliveries, "nack", now),
+            ("unstarted", None) if keeps_turn => {
+                self.release(id, row.deliveries - 1, self.jobs.silent_reason(receipt), 0)
+            }
             ("silent" | "unstarted", _) => {
                 self.release(id, row.deliveries - 1, self.jobs.silent_reason(receipt), now)
             }
@@ -199,11 +280,14 @@ impl Group {
 impl Model {
     pub(super) fn job_command(&mut self, name: Name, step: &JobStep) -> String {
         match *step {
-            JobStep::Take { consumer, count, token, suspects, ahead, alternates } => {
-                let suspects = suspects.or_else(|| (ahead.is_some() || alternates).then_some(u64::MAX));
-                self.groups.get_mut(name).unwrap().jobs.alternates = alternates;
+            JobStep::Take { consumer, count, token, suspects, ahead, retries } => {
+                let has_options = ahead.is_some() || retries != RetryOptions::default();
+                let suspects = suspects.or_else(|| has_options.then_some(u64::MAX));
+                let jobs = &mut self.groups.get_mut(name).unwrap().jobs;
+                (jobs.alternates, jobs.together) = (retries.alternates, retries.together.into());
                 let reply = self.take(name, consumer, count as usize, token, suspects, ahead);
-                self.groups.get_mut(name).unwrap().jobs.alternates = false;
+                let jobs = &mut self.groups.get_mut(name).unwrap().jobs;
+                (jobs.alternates, jobs.together) = (false, 0);
                 reply
             }
             JobStep::Settle(ref settle) => self.settle_receipts(name, settle),
@@ -274,6 +358,18 @@ impl Model {
                 mark.extend((inputs > 0).then(|| format!(" after={inputs}")));
             }
             mark.extend(group.predecessor(id).map(|before| format!(" follows={}", text(before))));
+            let (mut limit, is_postponed) = (group.jobs.limit(id), group.jobs.postponed.contains(&id));
+            if is_postponed {
+                let parts = 2 << (now.wrapping_mul(0x9e37_79b9_7f4a_7c15).leading_zeros() / 2);
+                limit = limit.min((group.jobs.postponed.len() as u64).div_ceil(parts));
+            }
+            let is_limited = match group.jobs.suspects.contains(&(id, fence)) {
+                true => limit > 1 && group.jobs.joint.contains_key(&(id, fence)),
+                false => limit < 10_000 || is_postponed,
+            };
+            if is_limited && (group.jobs.alternates || group.jobs.together > 0) {
+                mark += &format!(" together={limit}");
+            }
             let (attempt, error) =
                 (group.pending[&id].deliveries, group.jobs.errors.get(&id).unwrap_or(&"nil"));
             let (fields, id) = (fields(group.jobs.entry(entries, id).unwrap().value), text(id));
@@ -344,8 +440,8 @@ impl Model {
         group.jobs.errors.retain(|_, error| !error.is_empty());
         match settle.action {
             "done" => _ = self.ack(name, id),
-            action => {
-                group.give_back(receipt, action, settle.delay, now);
+            _ => {
+                group.give_back(receipt, settle, now);
                 group.return_followers("nack");
             }
         }

@@ -1,6 +1,5 @@
 //! Which entries a read delivers. `turns` has the order in an indexed group.
 
-use super::flow::PARKED;
 use super::{FATAL, Group, Id, Name, Row};
 
 impl Group {
@@ -45,7 +44,7 @@ impl Group {
             }
         }
         for id in held {
-            self.release(id, self.pending[&id].deliveries, self.pending[&id].reason, PARKED);
+            self.park(id);
         }
         let retries = ids.len();
         while let Some(id) = self.next_queued().filter(|_| left > 0) {
@@ -115,10 +114,13 @@ impl Group {
     fn retries(&self, consumer: Name, count: usize, now: u64) -> (Vec<Id>, Vec<Id>) {
         let room = self.room(self.rows(|row| row.owner.is_some()).len());
         let (mut ids, mut held) = (Vec::new(), Vec::new());
-        let mut suspects = 0;
+        let (mut suspects, mut suspects_max) = (0, self.jobs.suspects_left.unwrap_or(u64::MAX));
         for (id, row) in self.offered(consumer, now) {
-            suspects += u64::from(row.is_suspect());
-            let is_skipped = row.is_suspect() && self.jobs.suspects_left.is_some_and(|left| suspects > left);
+            if row.is_suspect() {
+                suspects += 1;
+                suspects_max = suspects_max.min(self.jobs.company_max(id));
+            }
+            let is_skipped = row.is_suspect() && suspects > suspects_max;
             if !is_skipped && self.stops_buffer(id) {
                 break;
             }

@@ -1,5 +1,6 @@
 //! How attempts fail, and when their entries are due again or become dead letters.
 
+use super::flow::PARKED;
 use super::{FATAL, Group, Id, Model, Name, Policy, Row, fields, text};
 
 impl Group {
@@ -18,6 +19,15 @@ impl Group {
         self.pending.entry(id).insert_entry(row).into_mut()
     }
 
+    /// Makes a due retry wait for its turn. From level 10, only the jobs that were returned unstarted go ahead of others.
+    pub(super) fn park(&mut self, id: Id) -> &mut Row {
+        let Row { deliveries, reason, at, .. } = self.pending[&id];
+        let behind = if self.flow.is_level10 && at > 0 { 1 << 40 } else { 0 };
+        let row = self.release(id, deliveries, reason, PARKED);
+        row.turn += behind;
+        row
+    }
+
     /// Releases a row with the back-off of its attempt.
     pub(super) fn fail(&mut self, id: Id, reason: Name, at: u64) -> &mut Row {
         let (deliveries, steps) = (self.pending[&id].deliveries, &self.policy.as_ref().unwrap().backoff);
@@ -33,6 +43,7 @@ impl Group {
     fn abandon(&mut self, id: Id, reason: Name, at: u64) {
         let Some(owner) = self.pending[&id].owner else { return };
         if !self.cut_run_at(id) {
+            self.pending.get_mut(&id).unwrap().deliveries -= u64::from(self.jobs.expire_joint(id));
             self.fail(id, reason, at);
         }
         self.return_followers(reason);

@@ -25,7 +25,7 @@ impl Group {
             if self.jobs.skips(&before) {
                 continue;
             }
-            let row = self.release(id, before.deliveries, before.reason, PARKED);
+            let row = self.park(id);
             row.timed_out_at = before.timed_out_at.filter(|failed| *failed != consumer);
             row.withheld_until = before.at + ack_wait;
         }
@@ -63,6 +63,11 @@ impl Group {
         retry.into_iter().chain(new.filter(|_| has_room)).collect()
     }
 
+    fn is_overfull(&self, key: &Key) -> bool {
+        let (in_flight, others) = self.pending_of(key);
+        key.is_some() && in_flight.len() + others.len() > self.flow.limits.per_key
+    }
+
     /// Whether the key has a ready lane that is less urgent than `level`.
     pub(super) fn is_ready_below(&self, key: &Key, level: Level) -> bool {
         self.flow.keys[key]
@@ -87,6 +92,17 @@ impl Group {
                     heads.reverse();
                 }
                 let id = heads.into_iter().find(|id| !is_withheld(id) && self.may_start(*id));
+                let id = id.map(|id| {
+                    let is_unordered = !self.flow.is_ordered(key) && !self.is_overfull(key);
+                    if !(self.jobs.alternates && is_unordered && self.pending.contains_key(&id)) {
+                        return id;
+                    }
+                    let parked = self.rows(|row| row.at == PARKED).into_iter().map(|(id, _)| id);
+                    let lane = |id: &Id| (self.flow.key_of.get(id), self.flow.level_of.get(id));
+                    let first =
+                        parked.filter(|other| lane(other) == lane(&id)).find(|other| !is_skipped(other));
+                    first.filter(|first| !is_withheld(first)).unwrap_or(id)
+                });
                 offers.extend(id.map(|id| Offer { key: key.clone(), level, id, has_new }));
             }
         }
@@ -124,6 +140,11 @@ impl Group {
         let offers = self.offers(consumer, now);
         let (level, offer) = self.choose(&offers).filter(|(_, offer)| !self.stops_buffer(offer.id))?;
         let (key, served, id) = (&offer.key, offer.level, offer.id);
+        let is_suspect = self.pending.get(&id).is_some_and(|row| row.is_suspect());
+        if is_suspect && self.jobs.started_suspects.len() as u64 >= self.jobs.company_max(id) {
+            self.jobs.suspects_left = Some(0);
+            return self.take_turn(consumer, now);
+        }
         let was_ready_below = self.is_ready_below(key, served);
         self.flow.count_delivery_in(id, &[level, served], now);
         self.hand_over(id, consumer, false, now);
