@@ -8,8 +8,10 @@ from weir_queue._suspects import Gate
 from weir_queue._test_job import make_job
 
 
-def suspect(is_last: bool = False) -> Attempt:
-    return Attempt(make_job(is_last_attempt=is_last), b"", 30, 0)
+def suspect(is_last: bool = False, together: int = 1) -> Attempt:
+    job = make_job(is_last_attempt=is_last)
+    job._reply["together"] = together
+    return Attempt(job, b"", 30, 0)
 
 
 @pytest.mark.parametrize("first_is_last", [False, True])
@@ -35,3 +37,14 @@ def test_workers_take_turns_and_a_busy_one_loses_its_place() -> None:
     assert second.is_set() and not gate.reserve(first)
     now = 1
     assert gate.reserve(first)
+
+
+def test_joint_retries_run_within_the_lowest_limit_and_then_give_way_to_a_refused_suspect() -> None:
+    gate, worker, wide, narrow = Gate(lambda: 0), Event(), suspect(is_last=True, together=100), suspect(together=3)
+    for attempt, room in ((wide, 99), (narrow, 1)):
+        assert gate.enter(attempt) and gate.reserve(worker) == room
+        gate.unreserve()
+    assert not gate.enter(suspect()) and not gate.reserve(worker)
+    gate.leave(wide)
+    gate.leave(narrow)
+    assert gate.reserve(worker) == 1

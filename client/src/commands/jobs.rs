@@ -74,6 +74,8 @@ pub struct TakenJob {
     pub input_count: u64,
     /// Its predecessor in a run.
     pub(crate) follows: Option<EntryId>,
+    /// If it has failed together with other jobs, the most that may now run together.
+    pub(crate) together: Option<usize>,
 }
 
 impl FromValue for TakenJob {
@@ -89,6 +91,7 @@ impl FromValue for TakenJob {
             record_id: fields.get("job")?,
             input_count: fields.get::<Option<u64>>("after")?.unwrap_or(0),
             follows: fields.get("follows")?,
+            together: fields.get::<Option<u64>>("together")?.map(|limit| limit as usize),
         })
     }
 }
@@ -134,9 +137,13 @@ impl XTake {
         self
     }
 
-    /// Adds `RETRIES ALTERNATE`, with which new jobs take turns with due retries. It needs format level 10.
-    pub(crate) fn alternate_retries(mut self) -> Self {
+    /// Adds `RETRIES ALTERNATE`, with which new jobs take turns with due retries, and `TOGETHER`, with which a worker
+    /// that holds several `jobs` retries suspects jointly. They need format level 10.
+    pub(crate) fn fair_retries(mut self, jobs: usize) -> Self {
         self.cmd.args.push("RETRIES").push("ALTERNATE");
+        if jobs > 1 {
+            self.cmd.args.push("TOGETHER").push_int(jobs);
+        }
         self
     }
 
@@ -222,6 +229,7 @@ pub struct XSettle {
     pub(super) action: Settle,
     word: &'static str,
     delay: Option<Duration>,
+    together: Option<usize>,
     error: Option<Bytes>,
     notes: Vec<(&'static str, Bytes)>,
     each_note: Option<(&'static str, Vec<Bytes>)>,
@@ -238,6 +246,12 @@ impl XSettle {
     /// Turns [`Settle::Silent`] into `UNSTARTED`, which needs format level 9.
     pub(crate) fn unstarted(mut self) -> Self {
         self.word = "UNSTARTED";
+        self
+    }
+
+    /// Adds `TOGETHER` for the failure of a whole batch of `jobs`, which needs format level 10.
+    pub(crate) fn together(mut self, jobs: Option<usize>) -> Self {
+        self.together = jobs;
         self
     }
 
@@ -263,6 +277,9 @@ impl XSettle {
         let mut cmd = self.cmd.arg(self.word).idempotent();
         if let Some(time) = self.delay {
             cmd = cmd.arg("DELAY").int(millis(time));
+        }
+        if let Some(jobs) = self.together {
+            cmd = cmd.arg("TOGETHER").int(jobs);
         }
         if let Some(text) = self.error {
             cmd = cmd.arg("ERROR").arg(text);
@@ -408,6 +425,7 @@ impl Client {
             action,
             word: action.word(),
             delay: None,
+            together: None,
             error: None,
             notes: Vec::new(),
             each_note: None,

@@ -83,7 +83,8 @@ impl WorkerBuilder {
     ///
     /// The handler returns `Ok(())`, or `Ok` with one `Result` per job, in order. An `Err`, a panic, a timeout or a
     /// list of another length fails all its jobs. [`Delivery::give_up`] is then ignored, unless the batch has only one.
-    /// Each retry is a batch of its own, so a bad job costs the others at most one attempt.
+    /// They are retried in ever smaller batches, or one by one below format level 10, and a bad job costs the others at
+    /// most one attempt.
     ///
     /// Once the handler has seen that one job is [lost or cancelled](Delivery::lease_lost), only one `Result` per job
     /// finishes the others. After `Ok(())` or `Err`, they return to the queue with no attempt spent.

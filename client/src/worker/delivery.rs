@@ -47,6 +47,8 @@ pub(super) struct Requests {
     pub(super) depends_on_lease: bool,
     /// Whether it has seen that its lease is lost. It may then skip the other jobs of its batch.
     pub(super) has_seen_loss: bool,
+    /// The size of its batch, if that has failed as a whole.
+    pub(super) fails_with: Option<usize>,
     /// Whether the call already has a result.
     pub(super) closed: bool,
 }

@@ -34,6 +34,8 @@ pub(super) struct Settlement {
     delay: Option<Duration>,
     error: Option<Bytes>,
     is_unstarted: bool,
+    /// The size of the batch, if that has failed as a whole.
+    together: Option<usize>,
     /// The receipt keeps the attempt out of batches, because a note needs its own command.
     progress: Option<(Receipt, Bytes)>,
 }
@@ -46,7 +48,7 @@ impl Settlement {
     pub(super) const LET_GO: Settlement = Settlement::of(Settle::Fail);
 
     const fn of(action: Settle) -> Settlement {
-        Settlement { action, delay: None, error: None, is_unstarted: false, progress: None }
+        Settlement { action, delay: None, error: None, is_unstarted: false, together: None, progress: None }
     }
 
     /// Returns a job that has not started. It needs format level 9.
@@ -59,12 +61,17 @@ impl Settlement {
         Settlement { delay, error: Some(Bytes::copy_from_slice(text)), ..Settlement::of(action) }
     }
 
+    pub(super) fn in_batch(self, together: Option<usize>) -> Settlement {
+        Settlement { together, ..self }
+    }
+
     pub(super) fn with_progress(self, receipt: Receipt, json: Option<Bytes>) -> Settlement {
         Settlement { progress: json.map(|json| (receipt, json)), ..self }
     }
 
     fn call(&self, client: &Client, config: &Config, receipts: &[Receipt]) -> Call<Vec<Settled>> {
         let mut call = client.xsettle(&config.stream, &config.group, self.action, receipts.iter().copied());
+        call = call.together(self.together);
         if self.is_unstarted {
             call = call.unstarted();
         }
@@ -132,7 +139,7 @@ pub(super) fn is_unknown_option(error: &Error) -> bool {
     })
 }
 
-/// Whether the release, the cluster's format level or the shard's may lack `XTAKE ... RETRIES`.
+/// Whether the release, the cluster's format level or the shard's may lack `RETRIES` and `TOGETHER`.
 pub(super) fn lacks_retries(error: &Error) -> bool {
     match error {
         Error::Unavailable { last, .. } => last.contains("format level 10"),
@@ -181,6 +188,10 @@ pub(super) async fn settle(
 ) -> Outcome {
     let receipts = Vec::from_iter(attempts.iter().map(|(receipt, _)| *receipt));
     let mut results = settlement.call(&client, &config, &receipts).await;
+    // A server below format level 10 rejects `TOGETHER`.
+    if results.as_ref().is_err_and(lacks_retries) && settlement.together.take().is_some() {
+        results = settlement.call(&client, &config, &receipts).await;
+    }
     // A refused progress note must not hold up the job.
     if matches!(results, Err(Error::Server(_))) && settlement.progress.take().is_some() {
         results = settlement.call(&client, &config, &receipts).await;

@@ -5,6 +5,7 @@ import { markExhausted } from "./exhaustion.js";
 import type { Holdings } from "./holdings.js";
 import type { Result } from "./result.js";
 import { shared } from "./shared.js";
+import { isFinal } from "./suspects.js";
 
 const UNKNOWN_DELAY_SECONDS_MAX = 60;
 const WARNINGS_MAX = 100;
@@ -36,7 +37,7 @@ export class Admission {
     attempt.isLastOfTask = taken.attempt === route.attempts && !isLastOfGroup;
     attempt.isLast = attempt.isLastOfTask || isLastOfGroup;
     if (attempt.runsApart && !shared.suspects.admit(this.jobs, attempt)) {
-      return { action: "SILENT", delayMs: attempt.isLast ? shared.suspects.delayMs() : 0 };
+      return { action: "SILENT", delayMs: isFinal(attempt) ? shared.suspects.delayMs() : 0 };
     }
     return undefined;
   }

@@ -39,6 +39,8 @@ export class Attempt extends Execution {
   awaited: Attempt | undefined;
   /** The attempts that share its call of a batch handler, including itself. */
   batch: Attempt[] | undefined;
+  /** The size of that batch, if its handler has failed as a whole. */
+  failsWith = 1;
   ticket: Ticket | undefined;
   arrivedAt = 0;
   startedAt = 0;
@@ -60,6 +62,10 @@ export class Attempt extends Execution {
   /** Whether it must be kept apart from other suspects. */
   get runsApart(): boolean {
     return this.taken.suspect === 1 && !this.definition.processes;
+  }
+
+  get together(): number | undefined {
+    return this.taken.together;
   }
 
   /** Whether a crash beside it could be the end of its job. */

@@ -24,6 +24,7 @@ export async function runBatch(starter: Starter, attempts: Attempt[], handler: B
   // An attempt can end without joining, as when its data is not JSON.
   const join = (attempt: Attempt, proceed: () => void): void => {
     attempt.batch = attempts;
+    attempt.controller.recordsUse = true;
     attempt.handler = (job) => {
       proceed();
       return new Promise((resolve, reject) => joined.set(attempt, { attempt, job, resolve, reject }));
@@ -54,13 +55,17 @@ async function call(handler: BatchHandler<unknown>, members: Member[], warn: War
     for (const [index, member] of members.entries()) conclude(member, outcomes[index]);
   } catch (cause) {
     const error = sharedError(cause, members, warn);
-    for (const { reject } of members) reject(error);
+    const size = mayHaveStoppedEarly(members) ? 1 : members.length;
+    for (const { attempt, reject } of members) {
+      attempt.failsWith = size;
+      reject(error);
+    }
   }
 }
 
 /** Whether the handler may have seen a job's signal. Only its outcomes then show which jobs it has finished. */
 function mayHaveStoppedEarly(members: Member[]): boolean {
-  return members.some(({ attempt: { controller } }) => controller.isWatched && controller.signal.aborted);
+  return members.some(({ attempt }) => attempt.controller.mayHaveBeenSeen);
 }
 
 function sharedError(cause: unknown, members: Member[], warn: Warn): unknown {
@@ -70,7 +75,7 @@ function sharedError(cause: unknown, members: Member[], warn: Warn): unknown {
     if (hasOthers) warn(`a batch failed after a job's signal; its other jobs run again: ${error}`);
     return new RetryAfter("0s", `${INTERRUPTED}: ${error}`);
   }
-  // The retries run alone, and so find the job that is to blame.
+  // The retries run in ever smaller batches, and so find the job that is to blame.
   const isShared = cause instanceof Fatal && members.length > 1;
   return isShared ? new Error(`a batch of ${members.length} jobs failed: ${cause.message}`, { cause }) : cause;
 }

@@ -8,7 +8,12 @@ import type { Batching } from "./options.js";
 import { UNSTARTED } from "./result.js";
 import type { Starter } from "./starting.js";
 
-const runsAlone = (attempt: Attempt): boolean => attempt.taken.attempt > 1 || attempt.isFragile;
+/** The largest batch for a job. The server lowers it each time that one of the job's batches fails as a whole. */
+function sizeMax({ isFragile, taken }: Attempt): number {
+  return isFragile ? 1 : (taken.together ?? (taken.attempt === 1 ? Infinity : 1));
+}
+
+const runsAlone = (attempt: Attempt): boolean => sizeMax(attempt) === 1;
 
 export class BatchIntake implements Intake {
   readonly #jobs: Holdings;
@@ -75,7 +80,7 @@ export class BatchIntake implements Intake {
     if (this.#freeSlots() > 0) {
       if (this.#waitMs() > 0) return;
       this.#displacedDueAt = Infinity;
-      this.#run([...this.#jobs.buffered]);
+      this.#run(this.#collect());
     } else if (performance.now() > this.#repliedAt + OVERDUE_MS) {
       this.#displacedDueAt = performance.now() + this.#waitMs();
       this.#countMax = Infinity;
@@ -83,12 +88,30 @@ export class BatchIntake implements Intake {
     }
   }
 
+  /** Returns the next batch, and gives back the jobs that its members have no room for. */
+  #collect(): Attempt[] {
+    const batch: Attempt[] = [];
+    let size = Infinity;
+    for (const attempt of [...this.#jobs.buffered]) {
+      if (attempt.result) continue;
+      const limit = Math.min(size, sizeMax(attempt));
+      if (batch.length < limit) {
+        batch.push(attempt);
+        size = limit;
+      } else {
+        this.#jobs.finish(attempt, UNSTARTED);
+      }
+    }
+    return batch;
+  }
+
   /** Returns the time until the collected jobs must start. */
   #waitMs(): number {
     const { buffered, definition } = this.#jobs;
     const { first } = buffered;
     if (!first) return Infinity;
-    if (buffered.size >= this.batching.size || (definition.isDraining && this.#wasEmpty)) return 0;
+    const isFull = buffered.size >= Math.min(this.batching.size, sizeMax(first));
+    if (isFull || (definition.isDraining && this.#wasEmpty)) return 0;
     return Math.min(first.arrivedAt + this.batching.waitMs, this.#displacedDueAt) - performance.now();
   }
 

@@ -17,6 +17,7 @@ import { type JobStatus, throwOnRead } from "./status.js";
 import type { Stream } from "./stream.js";
 import { ALLOW_FAILURES, encodeSubmission, INPUTS_MAX, type SubmitOptions } from "./submission.js";
 import { AttemptSpan, inCreateSpan } from "./tracing.js";
+import { WatchedController } from "./watched-signal.js";
 
 /** The largest fan-out fits with its fan-in. */
 const WRITES_MAX = INPUTS_MAX + 1;
@@ -24,19 +25,13 @@ const NO_INPUTS = "the job's record is gone or belongs to another group, so it h
 /** These would end the commit's transaction, or change its connection. */
 const FORBIDDEN = /^(|MULTI|EXEC|DISCARD|WATCH|SELECT|RESET|QUIT|AUTH|HELLO|CLIENT|MONITOR|\w*SUBSCRIBE)$/i;
 
-class Controller extends AbortController {
-  /** Whether the handler has read `job.signal`. */
-  isWatched = false;
-}
-
 const CONTROLLER = Symbol("controller");
 /** Node creates a signal on first use, which is slow. So is a getter per job. */
 const SIGNAL: PropertyDescriptor = {
   enumerable: true,
   configurable: true,
-  get(this: { [CONTROLLER]: Controller }) {
-    this[CONTROLLER].isWatched = true;
-    return this[CONTROLLER].signal;
+  get(this: { [CONTROLLER]: WatchedController }) {
+    return this[CONTROLLER].give();
   },
 };
 
@@ -49,6 +44,8 @@ export interface Taken {
   error: string | null;
   fields: string[];
   suspect?: 0 | 1;
+  /** If it has failed together with other jobs, the most that may now run together. */
+  together?: number;
   /** The id of its record. */
   job?: string;
   /** The number of its inputs. */
@@ -58,7 +55,7 @@ export interface Taken {
 }
 
 export class Execution {
-  readonly controller = new Controller();
+  readonly controller = new WatchedController();
   readonly fields: Record<string, string>;
   readonly writes: Command[] = [];
   #destinations: Set<Stream> | undefined;
@@ -108,7 +105,7 @@ export class Execution {
 
   #job(inputs: JobStatus[]): RunningJob {
     const { taken, controller, fields } = this;
-    const job: Omit<RunningJob, "signal"> & { [CONTROLLER]?: Controller } = {
+    const job: Omit<RunningJob, "signal"> & { [CONTROLLER]?: WatchedController } = {
       id: taken.id,
       recordId: taken.job,
       inputs,

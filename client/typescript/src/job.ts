@@ -17,7 +17,7 @@ export type RunningHandler<T> = (job: RunningJob<T>) => unknown;
  * Returns nothing if all jobs have succeeded, or one outcome per job, in their original order: an Error that fails it,
  * its result, or an element of `Promise.allSettled`.
  *
- * If it reads a job's `signal` and that is aborted, only a full list of outcomes finishes the other jobs. Otherwise
+ * If it uses a job's `signal` and that is aborted, only a full list of outcomes finishes the other jobs. Otherwise
  * they return to the queue with no attempt spent.
  */
 export type BatchHandler<T> = (jobs: RunningJob<T>[]) => BatchOutcomes | PromiseLike<BatchOutcomes>;

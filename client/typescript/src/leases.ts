@@ -61,7 +61,8 @@ export class Leases {
       if (now >= attempt.timeoutAt) {
         // Later jobs of a key should not overtake a handler that is still running.
         const keepMs = attempt.fields.key ? attempt.leaseMs : 0;
-        this.jobs.cancel(attempt, failure(`Timeout: the handler took over ${attempt.timeoutMs / 1000}s`), keepMs);
+        const result = failure(`Timeout: the handler took over ${attempt.timeoutMs / 1000}s`);
+        this.jobs.cancel(attempt, { ...result, together: attempt.batch?.length ?? 1 }, keepMs);
       } else if (now >= attempt.renewedAt + attempt.leaseMs && now >= this.#blockedAt + RENEW_MS) {
         // After a blocked event loop, a renewal has had its chance to revive the lease.
         // A batch ends as a whole, because its handler's early return would finish the jobs that arrived later.

@@ -10,6 +10,8 @@ export interface Result {
   action: "DONE" | "FAIL" | "FATAL" | "SILENT" | "UNSTARTED";
   error?: string;
   delayMs?: number;
+  /** The size of the batch, if that has failed as a whole. */
+  together?: number;
 }
 
 export const DONE: Result = { action: "DONE" };

@@ -91,7 +91,10 @@ export class Results {
   #conclude({ kind, attempts, result }: Settlement, replies: unknown[]): void {
     const refusal = replies.find((reply) => reply instanceof ServerError);
     for (const [index, attempt] of attempts.entries()) {
-      if (kind === "commit" && (!refusal || refusal.code === "SETTLED")) {
+      if (refusal && (result.together ?? 1) > 1) {
+        // A server below format level 10 rejects TOGETHER.
+        if (attempt.result === result) attempt.result = { ...result, together: 1 };
+      } else if (kind === "commit" && (!refusal || refusal.code === "SETTLED")) {
         this.#release(attempt, DONE, true);
       } else if (kind === "plain" || !refusal || (kind !== "commit" && isRemoval(refusal))) {
         const answer = answerOf(replies[0], index);
@@ -181,7 +184,7 @@ export class Results {
   }
 
   #report({ attempt, result, wasAccepted }: Verdict): void {
-    if (!wasAccepted && !attempt.controller.signal.aborted) {
+    if (!wasAccepted && !attempt.controller.isAborted) {
       this.jobs.definition.warn(`the result of ${attempt.title} came too late, and was discarded`);
     }
     if (wasAccepted && this.#isFatal(attempt, result)) {

@@ -107,10 +107,11 @@ function commit(jobs: Holdings, attempts: Attempt[], action: Argument[]): Settle
   return { kind: "commit", attempts, result: DONE, commands: [["MULTI"], guard, ...writes, ["EXEC"]] };
 }
 
-function argumentsOf({ action, delayMs, error }: Result): Argument[] {
+function argumentsOf({ action, delayMs, error, together = 1 }: Result): Argument[] {
   return [
     action,
     ...(delayMs === undefined ? [] : ["DELAY", delayMs]),
+    ...(together > 1 ? ["TOGETHER", together] : []),
     ...(error === undefined ? [] : ["ERROR", error]),
   ];
 }

@@ -65,7 +65,8 @@ export class Starter {
     attempt.span.start(definition.stream.name, definition.group, attempt.taken.id, attempt.fields);
     attempt.startedAt = now;
     jobs.running.add(attempt);
-    const result = await this.executor.run(attempt);
+    let result = await this.executor.run(attempt);
+    if (attempt.failsWith > 1) result = { ...result, together: attempt.failsWith };
     jobs.running.delete(attempt);
     jobs.abandoned.delete(attempt);
     const isOwnResult = jobs.finish(attempt, result) && !attempt.isCut;

@@ -108,7 +108,7 @@ export class Taker {
     );
   }
 
-  /** Lets new jobs take turns with retries. If the server cannot do that, repeats the take without the option. */
+  /** Asks for the rules for retries of format level 10. If the server lacks them, repeats the take without. */
   async #request(demand: Demand): Promise<Attempt[]> {
     if (performance.now() >= this.#lacksRetriesUntil) {
       try {
@@ -127,10 +127,11 @@ export class Taker {
     const sent = performance.now();
     const take = this.#command(demand);
     const limitsSuspects = sent >= this.#oldServerUntil;
-    const suspects =
-      limitsSuspects && count > 0 && !jobs.definition.processes ? Number(shared.suspects.ask(jobs)) : count;
+    const { processes, slots } = jobs.definition;
+    const suspects = limitsSuspects && count > 0 && !processes ? Math.min(shared.suspects.ask(jobs), count) : count;
     if (limitsSuspects) take.push("SUSPECTS", suspects);
     if (alternates) take.push("RETRIES", "ALTERNATE");
+    if (alternates && slots > 1 && !processes) take.push("TOGETHER", slots);
     // After an error, the take and the results are retried separately, so that neither holds up the other.
     const done = this.#inDoubt ? [] : this.results.planForTake();
     const blockMs = done.length > 0 ? 0 : this.#blockMs(demand, suspects);

@@ -50,3 +50,15 @@ test("last attempts wait longer as the running suspect ages", () => {
   );
   assert.ok(suspects.ask(one, ALONE_MS));
 });
+
+test("joint retries run within the lowest limit, and then give way to a refused suspect", () => {
+  const [wide, narrow] = [{ together: 100, isLast: true }, { together: 3 }];
+  const suspects = running(wide);
+  assert.equal(suspects.ask(one, 0), 99);
+  suspects.release(one, 0);
+  assert.ok(suspects.admit(one, narrow, 0) && !suspects.ask(other, 0) && suspects.tryStart(narrow, 0));
+  assert.equal(suspects.ask(one, 0), 1);
+  assert.ok(!suspects.admit(one, {}, 0) && !suspects.ask(one, 0));
+  for (const each of [wide, narrow]) suspects.release(each, 0);
+  assert.equal(suspects.ask(one, 0), 1);
+});

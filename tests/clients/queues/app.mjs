@@ -45,7 +45,8 @@ function conclude(job) {
 async function handle(job) {
   const { data, attempt, lastError } = job;
   begin(job);
-  while (data.wait_for_file && !existsSync(data.wait_for_file)) await sleep(10);
+  const file = data.wait_for_file ?? data.until_file;
+  while (file && !existsSync(file)) await sleep(10);
   if (data.sleep && attempt === 1 && !lastError) {
     await sleep(data.sleep * 1000, null, data.deaf ? {} : { signal: job.signal }).catch(() => emit({ event: "cancelled" }));
   }
@@ -72,11 +73,14 @@ async function handleBatch(jobs) {
   const stopper = jobs.find(({ data, attempt }) => data.at_signal && attempt === 1);
   if (stopper) return endAtSignal(stopper, jobs);
   if (jobs.some(({ data }) => data.ignores_signal)) {
-    for (const job of jobs) await handle(job);
+    for (const job of jobs) await handle({ ...job });
     return undefined;
   }
   const outcomes = [];
-  for (const job of jobs) outcomes.push(await (job.data.fails_batch ? handle(job) : handle(job).catch((error) => error)));
+  for (const job of jobs) {
+    const asOutcome = (error) => (job.data.fails_batch ? Promise.reject(error) : error);
+    outcomes.push(await handle(job).catch(asOutcome));
+  }
   return jobs.some(({ data }) => data.omits_outcome) ? outcomes.slice(1) : outcomes;
 }
 

@@ -94,8 +94,15 @@ def conclude(job):
     return {1} if "bad_result" in job.data else job.data.get("result")
 
 
+def is_held(job):
+    """Unlike `wait_for_file`, this blocks no event loop."""
+    return "until_file" in job.data and not os.path.exists(job.data["until_file"])
+
+
 def handle(job):
     seconds = begin(job)
+    while is_held(job):
+        time.sleep(0.01)
     if job.data.get("deaf"):
         time.sleep(seconds)
         emit(event="end")
@@ -106,6 +113,8 @@ def handle(job):
 
 async def handle_async(job):
     seconds = begin(job)
+    while is_held(job):
+        await asyncio.sleep(0.01)
     time.sleep(job.data.get("block", 0))  # noqa: ASYNC251
     try:
         await asyncio.sleep(seconds)

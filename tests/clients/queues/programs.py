@@ -22,6 +22,13 @@ once_per_package = pytest.mark.parametrize("language", ["python", "typescript"])
 asyncio_at_night = pytest.mark.parametrize("language", ["python", pytest.param("asyncio", marks=pytest.mark.slow), "typescript"])
 
 
+def crash_twice(db, name, count):
+    """Makes suspects that have failed their joint retry, and so must run alone."""
+    for _ in range(2):
+        db("XTAKE", name, "workers", "crashed", "COUNT", count, "TOGETHER", 2)
+        db("XGROUP", "DELCONSUMER", name, "workers", "crashed")
+
+
 def until(condition, seconds=PATIENCE_SECONDS):
     deadline = time.monotonic() + seconds
     while not (result := condition()):

@@ -62,6 +62,31 @@ def test_a_job_that_spoils_its_batch_dies_alone(backlog, fault, keys):
     assert (list(backlog.dead()), backlog.commits() if keys else sorted(backlog.commits())) == ([1], [0, 2, 3])
 
 
+def test_a_batch_that_fails_during_an_outage_is_retried_whole(backlog, tmp_path):
+    backlog.add(20, needs_file="database", fails_batch=True)
+    worker = backlog.worker(size=20, wait="1h", backoff="1h")
+    for _ in range(2):
+        until(lambda: backlog.queue.counts().retrying == 20)
+        is_back = len(batches(worker)) == 2
+        if is_back:
+            (tmp_path / "database").touch()
+        for job in backlog.queue.jobs("retrying"):
+            backlog.queue.retry(job)
+        worker.wait_for("batch", 3 if is_back else 2)
+    backlog.finish(worker)
+    assert (batches(worker), backlog.starts(attempt_min=3)) == ([backlog.numbers()] * 3, [])
+
+
+@pytest.mark.parametrize("fault", [{"fatal": "no"}, {"postpone": "10ms", "busy": 0}], ids=["raise", "postpone"])
+def test_a_batch_is_split_until_the_job_that_fails_it_is_alone(backlog, fault):
+    backlog.add(32)
+    backlog.amend(20, fails_batch=True, **fault)
+    worker = backlog.worker(size=32, attempts=3)
+    until(lambda: len(backlog.commits()) == 31 and [20] in batches(worker))
+    assert (sorted(backlog.commits()), backlog.starts(attempt_min=3)) == (backlog.numbers(20), [])
+    assert "postpone" in fault or len(batches(worker)) < 32
+
+
 def test_an_incomplete_batch_does_not_wait_behind_a_long_retry(app, backlog, db, tmp_path):
     backlog.worker("--drain", size=4).finish()
     backlog.add(3)
@@ -98,6 +123,17 @@ def test_a_batch_that_stops_for_a_cancelled_job_returns_the_others(backlog, queu
     assert (sorted(backlog.commits()), backlog.retries()) == ([1, 2, 3], [])
     assert queue.job("0").status().state == "cancelled"
     assert ending == "nothing" or "a batch failed after a job's signal" in worker.log
+
+
+def test_a_batch_that_ignores_a_lost_lease_finishes_the_others(app, backlog, db, tmp_path):
+    backlog.add(3, ignores_signal=True, wait_for_file="go")
+    worker = backlog.worker("--drain", size=3, lease="3s")
+    worker.wait_for("batch")
+    [[entry_id, _]] = db("XRANGE", app.name, "-", "+", "COUNT", 1)
+    db("XACK", app.name, "workers", entry_id)
+    until(lambda: "LeaseLost" in worker.log)
+    (tmp_path / "go").touch()
+    assert (batches(worker.finish()), sorted(backlog.commits())) == ([[0, 1, 2]], [1, 2])
 
 
 def test_a_batch_that_stops_for_a_lost_lease_returns_the_others(app, backlog, db):

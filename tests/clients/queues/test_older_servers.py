@@ -49,6 +49,14 @@ def test_level_9_keeps_suspects_and_runs(backlog, rejection):
     assert rejected[rejected.index(b"TOKEN") + 2] in repeated
 
 
+@pytest.mark.parametrize("release", ["0.1.4"])
+def test_level_9_retries_a_failed_batch_one_by_one(backlog):
+    backlog.add(3, failures=1, fails_batch=True)
+    worker = backlog.worker("--drain", size=3)
+    assert worker.summary() == {"done": 3, "failed": 3}
+    assert [len(event["numbers"]) for event in worker.events("batch")] == [3, 1, 1, 1]
+
+
 @pytest.mark.parametrize("release", ["0.1.3"])
 @pytest.mark.parametrize("rejection", [None, OLDER_RELEASE], ids=["level", "release"])
 def test_level_8_takes_without_options(backlog, queue, rejection):

@@ -38,7 +38,7 @@ def test_the_outcomes_of_a_reordered_list_finish_no_job(queue, caplog) -> None:
         return [Fatal(f"job {job.data}") if job.data else None for job in jobs]
 
     queue.add_many(map(NewJob, range(2)))
-    assert queue.run(drain=True) == Summary(done=1, failed=3)
+    assert queue.run(drain=True) == Summary(done=1, failed=7)
     assert "has changed its list" in caplog.text
 
 

@@ -5,7 +5,7 @@ import signal
 import threading
 
 import pytest
-from programs import PATIENCE_SECONDS, PYTHON_COMMAND, until
+from programs import PATIENCE_SECONDS, PYTHON_COMMAND, crash_twice, until
 from python_programs import dead_errors, has_ended, only_python, start, write
 from weir_queue import Counts, NewJob, Queue, QueueError, Summary
 
@@ -96,7 +96,7 @@ def test_of_the_suspects_in_two_queues_only_the_culprit_dies(app, db, url, queue
     with Queue(url, f"{queue.name}:2") as other:
         queue.add_many(map(NewJob, [False, True, False, False]))
         other.add_many([NewJob(False)] * 4)
-        for status in (9, 9, 0):
+        for status in (9, 9, 9, 0):
             start(app, source, "--drain").finish(status)
         assert [error.partition(":")[0] for error in dead_errors(db, queue) + dead_errors(db, other)] == [
             "LeaseExpired"
@@ -121,8 +121,7 @@ def test_suspects_run_one_at_a_time_beside_a_long_job(app, db, queue, count: int
 
     queue.run(drain=True)
     queue.add_many(map(NewJob, [*range(count), "long"]))
-    db("XTAKE", queue.name, "workers", "crashed", "COUNT", count)
-    db("XGROUP", "DELCONSUMER", queue.name, "workers", "crashed")
+    crash_twice(db, queue.name, count)
     assert queue.run(drain=True) == Summary(done=count + 1)
 
 
@@ -235,9 +234,8 @@ def test_a_suspect_passes_others_that_cannot_start(app, db, queue, waiting: str)
     """
     app.drain(backoff="0s")
     queue.add_many(NewJob({}, name=name) for name in ["long", *[waiting] * 100, "short"])
-    db("XTAKE", app.name, "workers", "crashed", "COUNT", 102)
+    crash_twice(db, app.name, 102)
     db("XGROUP", "POLICY", app.name, "workers", "RATE", 20, "1h")
-    db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
     start(app, source).wait_for("ran")
 
 

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 from node_programs import command, has_ended, only_typescript, script, values
-from programs import PATIENCE_SECONDS, entries, until
+from programs import PATIENCE_SECONDS, crash_twice, entries, until
 from weir_queue import NewJob, Queue
 
 pytestmark = only_typescript
@@ -58,8 +58,8 @@ def test_only_the_job_that_crashes_the_process_dies(app, db, queue, url) -> None
             culprit: () => sleep(100).then(crash),
           });
         }"""
-    statuses = [command(app, source, "--drain").process.wait(PATIENCE_SECONDS) for _ in range(4)]
-    assert statuses == [-signal.SIGKILL] * 3 + [0]
+    statuses = [command(app, source, "--drain").process.wait(PATIENCE_SECONDS) for _ in range(5)]
+    assert statuses == [-signal.SIGKILL] * 4 + [0]
     assert (list(errors(db, app.name)), errors(db, other.name)) == (["culprit"], {})
     assert errors(db, app.name)["culprit"].startswith("LeaseExpired:")
 
@@ -68,8 +68,7 @@ def test_only_the_job_that_crashes_the_process_dies(app, db, queue, url) -> None
 def test_many_suspects_pass_a_long_one_and_an_idle_queue(app, db, queue) -> None:
     app.drain(backoff="0s")
     queue.add_many([NewJob({}, name="long"), *(NewJob({}, name="short") for _ in range(500))])
-    db("XTAKE", app.name, "workers", "crashed", "COUNT", 501)
-    db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
+    crash_twice(db, app.name, 501)
     source = """
         let running = 0;
         new Queue(process.env.URL, `${q.name}-2`).worker(() => {});
@@ -81,9 +80,8 @@ def test_many_suspects_pass_a_long_one_and_an_idle_queue(app, db, queue) -> None
 def test_a_suspect_passes_last_attempts_that_wait_for_a_long_one(app, db, queue) -> None:
     app.drain(backoff="0s")
     queue.add_many(NewJob({}, name=name) for name in ["long", *["last"] * 100, "short"])
-    db("XTAKE", app.name, "workers", "crashed", "COUNT", 102)
+    crash_twice(db, app.name, 102)
     db("XGROUP", "POLICY", app.name, "workers", "RATE", 20, "1h")
-    db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
     source = """
         q.tasks({ concurrency: 8 }, { long: hang, last: { attempts: 2, handler: crash }, short: () => emit("ran") });"""
     command(app, source).wait_for("ran")

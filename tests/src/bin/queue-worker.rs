@@ -1,8 +1,10 @@
 //! The Rust worker's side of the scenarios in `tests/clients/queues`, where `app.py` describes the protocol.
 
 use anyhow::{Context, Result, bail};
+use rustix::process::{Signal, getpid, kill_process};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 use std::time::Duration;
 use weir_client::{Client, Delivery, JobStatus, NewJob};
 
@@ -28,6 +30,9 @@ struct Instructions {
     /// Each has a command, a key and further arguments.
     writes: Vec<Vec<String>>,
     sleep: f64,
+    until_file: Option<PathBuf>,
+    /// A signal for the worker's own process.
+    kill: Option<i32>,
     failures: u64,
     progress: Option<Value>,
     result: Value,
@@ -36,9 +41,20 @@ struct Instructions {
 }
 
 async fn handle(client: Client, job: Delivery) -> Result<Value> {
-    let data: Value = serde_json::from_str(job.entry.get_str("data").context("a job without data")?)?;
+    let mut data: Value = serde_json::from_str(job.entry.get_str("data").context("a job without data")?)?;
+    if let Some(amendment) = data["amendment"].as_str().and_then(|path| std::fs::read(path).ok()) {
+        for (name, value) in serde_json::from_slice::<serde_json::Map<_, _>>(&amendment)? {
+            data[name] = value;
+        }
+    }
     println!("{}", json!({"event": "start", "data": data, "attempt": job.deliveries}));
     let instructions = Instructions::deserialize(&data)?;
+    if let Some(signal) = instructions.kill {
+        kill_process(getpid(), Signal::from_named_raw(signal).context("unknown signal")?)?;
+    }
+    while instructions.until_file.as_ref().is_some_and(|path| !path.exists()) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     for words in &instructions.writes {
         let name = ["INCR", "RPUSH"].into_iter().find(|name| *name == words[0]).context("unknown write")?;
         let mut command = client.raw(name).key(words[1].as_str());

@@ -25,10 +25,13 @@ class Result(NamedTuple):
     action: Literal["DONE", "FAIL", "FATAL", "SILENT", "UNSTARTED"]
     error: str | None = None
     delay_ms: int | None = None
+    together: int = 1
+    """The size of the batch, if that has failed as a whole."""
 
     def arguments(self) -> Command:
         delay: Command = [] if self.delay_ms is None else ["DELAY", self.delay_ms]
-        return [self.action, *delay, *([] if self.error is None else ["ERROR", self.error])]
+        together: Command = ["TOGETHER", self.together] if self.together > 1 else []
+        return [self.action, *delay, *together, *([] if self.error is None else ["ERROR", self.error])]
 
 
 DONE = Result("DONE")
@@ -41,8 +44,8 @@ NOT_READY = Result("UNSTARTED", delay_ms=1000)
 class BatchFailed(Exception):
     """The error of a call with several jobs. Any of them may have caused it, so it is never permanent."""
 
-    def __init__(self, cause: BaseException) -> None:
-        result, self.__cause__ = result_of(cause), cause
+    def __init__(self, cause: BaseException, size: int) -> None:
+        result, self.__cause__ = result_of(cause)._replace(together=size), cause
         self.result: Result = result._replace(action="FAIL") if result.action == "FATAL" else result
 
 
@@ -84,6 +87,11 @@ class Attempt:
     follower: "Attempt | None" = None
     """With `previous`, its unsettled neighbours in a run."""
     batch: "Sequence[Attempt]" = ()
+
+    @property
+    def together(self) -> int:
+        """For a suspect, the most suspects that may run together, including itself."""
+        return int(self.job._reply.get("together", 1))
 
     @property
     def members(self) -> "Sequence[Attempt]":

@@ -83,8 +83,8 @@ def share_error(title: str, jobs: list[Job[Any]], error: BaseException) -> Error
             log.warning(message, title, jobs[0], exc_info=error)
         error = RetryAfter("0s", f"{INTERRUPTED}: {type(error).__name__}: {error}")
     elif len(jobs) > 1:
-        error = BatchFailed(error)
+        error = BatchFailed(error, len(jobs))
         if error.result.action == "FAIL" and not all(job._is_over for job in jobs):
-            message = "%s: a batch of %d jobs failed, starting with %r; they are retried one by one"
+            message = "%s: a batch of %d jobs failed, starting with %r; they will be retried"
             log.warning(message, title, len(jobs), jobs[0], exc_info=error.__cause__)
     return dict.fromkeys(jobs, error)

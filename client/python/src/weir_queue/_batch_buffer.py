@@ -9,7 +9,7 @@ from ._batch import BatchHandler
 from ._buffer import OVERDUE_SECONDS, Buffer, Demand
 from ._group import Group
 from ._options import Definition
-from ._window import Plan
+from ._window import JOBS_MAX, Plan
 
 
 class BatchBuffer(Buffer):
@@ -61,7 +61,7 @@ class BatchBuffer(Buffer):
             self.due_at = min(self.due_at, self.waiting[batch[0]] + self.handler.wait)
         self.collected = len(batch)
         call = [each for each in alone if each.is_at_risk][:1]
-        if not call and batch and (len(batch) == self._size() or now >= self.due_at):
+        if not call and batch and (len(batch) == min(self._size(), *map(size_max, batch)) or now >= self.due_at):
             call, self.due_at, self.collected = batch, math.inf, 0
         call = call or alone[:1]
         for attempt in call:
@@ -72,8 +72,9 @@ class BatchBuffer(Buffer):
         batch: dict[Attempt, None] = {}
         size = self._size()
         for each in self.waiting:
-            if not runs_alone(each) and (not each.previous or each.previous in batch or each.previous.result == DONE):
-                batch[each] = None
+            is_next = not each.previous or each.previous in batch or each.previous.result == DONE
+            if is_next and (limit := size_max(each)) > max(1, len(batch)):
+                batch[each], size = None, min(size, limit)
                 if len(batch) == size:
                     break
         return list(batch)
@@ -97,5 +98,12 @@ class BatchBuffer(Buffer):
         super()._return(attempts)
 
 
+def size_max(attempt: Attempt) -> int:
+    """The largest batch for a job. The server lowers it each time that one of the job's batches fails as a whole."""
+    if attempt.is_at_risk:
+        return 1
+    return int(attempt.job._reply.get("together", JOBS_MAX if attempt.job.attempt == 1 else 1))
+
+
 def runs_alone(attempt: Attempt) -> bool:
-    return attempt.is_at_risk or attempt.job.attempt > 1
+    return size_max(attempt) == 1

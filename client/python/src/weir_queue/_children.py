@@ -114,7 +114,8 @@ class Children:
                 log.warning("%s: an idle child process %s", self.definition.title, ending)
                 return None if jobs else ending
             if not (reply := await_reply(child, attempt)):
-                self._end_call(attempt, Result("FAIL", f"Crashed: the child process {self._end(child)}"))
+                error = f"Crashed: the child process {self._end(child)}"
+                self._end_call(attempt, Result("FAIL", error, together=len(attempt.members)))
                 return None
             jobs += len(reply.outcomes)
             if jobs >= self.definition.child_jobs_max or reply.resident_bytes > self.definition.child_bytes_max:

@@ -44,6 +44,7 @@ class Leases:
             if now >= attempt.timeout_at and not attempt.result:
                 # Later jobs of a key should not overtake a handler that is still running.
                 result = Result("FAIL", f"Timeout: the handler took over {attempt.timeout:g}s")
+                result = result._replace(together=len(attempt.members))
                 has_key = any(each.job.key for each in attempt.members)
                 self.cancel(attempt, result, attempt.lease if has_key or self.executor.can_kill else 0)
             elif now >= attempt.renewed_at + attempt.lease:

@@ -94,7 +94,7 @@ class BaseQueue(Destination[T]):
         """Like `worker`, but the handler gets a list of jobs, once there are `size` or the first has waited for `wait`.
 
         It returns None, or one outcome per job: an exception fails that job, and anything else is its result. If it
-        raises, all jobs fail, and are retried one by one. `concurrency` and `timeout` apply to batches.
+        raises, all jobs fail, and are retried in ever smaller batches. `concurrency` and `timeout` apply to batches.
 
         If it has found a job's `cancelled` set, only a full list of outcomes finishes the other jobs.
         Otherwise they return to the queue with no attempt spent.

@@ -70,7 +70,11 @@ class Results:
         """Records whether the server has accepted each result. An attempt without a verdict needs another request."""
         attempts = settlement.attempts
         error = next((reply for reply in replies if isinstance(reply, ServerError)), None)
-        if settlement.is_commit and (error is None or error.code == "SETTLED"):
+        if error and settlement.result.together > 1:
+            # A server below format level 10 rejects TOGETHER.
+            for attempt in attempts:
+                attempt.result = settlement.result._replace(together=1)
+        elif settlement.is_commit and (error is None or error.code == "SETTLED"):
             verdicts.update(dict.fromkeys(attempts, True))
         elif error and not settlement.is_commit and is_removal(error):
             verdicts.update(dict.fromkeys(attempts, False))

@@ -1,12 +1,14 @@
 """Keeps suspects apart: jobs whose last attempt ended without a result, and may therefore have crashed a process.
 
 A crash costs each job that the process holds an attempt, even one that has not started. A worker therefore reserves the
-turn before it asks the server for a suspect, and a suspect counts until its result is confirmed.
+turn before it asks the server for a suspect, and a suspect counts until its result is confirmed. The server says how
+many suspects each may run together with.
 """
 
 import os
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 
 from ._attempt import Attempt
@@ -17,6 +19,11 @@ DELAY_SECONDS_MAX = 60
 PLACE_SECONDS = 0.25
 
 
+def is_final(attempt: Attempt) -> bool:
+    """Whether a crash would end the job. A joint retry without a result spends no attempt."""
+    return attempt.job.is_last_attempt and attempt.together == 1
+
+
 class Gate:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.clock = clock
@@ -25,20 +32,25 @@ class Gate:
     def reset(self) -> None:
         self.lock = threading.Lock()
         self.started_at: dict[Attempt, float] = {}
+        self.counted: dict[Attempt, float] = {}
+        """Those that count toward the limits, because they are recent or on their last attempt."""
+        self.limits = Counter[int]()
+        self.has_refused = False
+        """After a refusal, no suspects are requested until that one could run."""
         self.holder: threading.Event | None = None
         self.line: dict[threading.Event, float] = {}
         """The workers that wait for a turn, with the time when each last asked. A worker is the event that wakes it."""
 
-    def reserve(self, worker: threading.Event) -> bool:
-        """Returns whether the worker may ask for one suspect. It must then call `unreserve`."""
+    def reserve(self, worker: threading.Event) -> int:
+        """Returns how many suspects the worker may ask for. Unless that is 0, it must then call `unreserve`."""
         with self.lock:
             now = self.line[worker] = self.clock()
             self.line = {each: asked_at for each, asked_at in self.line.items() if now - asked_at < PLACE_SECONDS}
             if self.holder or not self._is_open() or next(iter(self.line)) is not worker:
-                return False
+                return 0
             del self.line[worker]
             self.holder = worker
-            return True
+            return self._room()
 
     def unreserve(self) -> None:
         with self.lock:
@@ -48,9 +60,11 @@ class Gate:
     def enter(self, attempt: Attempt) -> bool:
         """Returns whether a suspect may start now."""
         with self.lock:
-            if not self._is_open() or (self.started_at and attempt.job.is_last_attempt):
+            if not self._room() or len(self.counted) >= attempt.together or (self.started_at and is_final(attempt)):
+                self.has_refused = True
                 return False
-            self.started_at[attempt] = self.clock()
+            self.started_at[attempt] = self.counted[attempt] = self.clock()
+            self.limits[attempt.together] += 1
             return True
 
     def delay_ms(self) -> int:
@@ -64,11 +78,23 @@ class Gate:
         if attempt in self.started_at:
             with self.lock:
                 self.started_at.pop(attempt, None)
+                self._uncount(attempt)
                 self._wake()
 
-    def _is_open(self) -> bool:
+    def _room(self) -> int:
+        """How many more suspects may start now."""
         latest = self.clock() - ALONE_SECONDS
-        return all(at <= latest and not attempt.job.is_last_attempt for attempt, at in self.started_at.items())
+        while (oldest := next(iter(self.counted), None)) and self.counted[oldest] <= latest and not is_final(oldest):
+            self._uncount(oldest)
+        self.has_refused &= bool(self.counted)
+        return max(0, min(+self.limits, default=1) - len(self.counted))
+
+    def _uncount(self, attempt: Attempt) -> None:
+        if self.counted.pop(attempt, None) is not None:
+            self.limits[attempt.together] -= 1
+
+    def _is_open(self) -> bool:
+        return self._room() > 0 and not self.has_refused
 
     def _wake(self) -> None:
         if self.line and self._is_open():

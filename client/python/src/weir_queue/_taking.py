@@ -51,6 +51,9 @@ class Taker:
         self.poll_suspects_at = 0.0
         self.old_server_until = 0.0
         self.lacks_retries_until = 0.0
+        self.retry_options: Command = ["RETRIES", "ALTERNATE"]
+        if definition.concurrency > 1 and not definition.processes:
+            self.retry_options = [*self.retry_options, "TOGETHER", definition.concurrency]
         self.read_policy_at = time.monotonic() + POLICY_SECONDS
 
     def take(self) -> None:
@@ -98,12 +101,12 @@ class Taker:
 
     def _poll_suspects(self, count: int) -> None:
         """These requests do not block, because that would keep the turn from the other workers, or miss it."""
-        if not gate.reserve(self.held.has_room):
+        if not (room := gate.reserve(self.held.has_room)):
             if not self._request(count, ["SUSPECTS", 0]):
                 self.held.has_room.wait(TICK_SECONDS)
             return
         try:
-            jobs = self._request(count, ["SUSPECTS", 1])
+            jobs = self._request(count, ["SUSPECTS", min(room, count)])
         finally:
             gate.unreserve()
         if len(jobs) < count and not any(job.get("suspect") for job in jobs):
@@ -134,10 +137,10 @@ class Taker:
         return jobs
 
     def _send(self, take: Command, lookup: list[Command], interrupt: Interrupt | None) -> list[Any]:
-        """Lets new jobs take turns with retries. If the server cannot do that, repeats the take without the option."""
+        """Asks for the rules for retries of format level 10. If the server lacks them, repeats the take without."""
         if time.monotonic() >= self.lacks_retries_until:
             try:
-                replies = self.group.send([[*take, "RETRIES", "ALTERNATE"], *lookup], SOCKET_SECONDS, interrupt)
+                replies = self.group.send([[*take, *self.retry_options], *lookup], SOCKET_SECONDS, interrupt)
                 if not (isinstance(replies[0], ServerError) and LACKS_RETRIES.search(str(replies[0]))):
                     return replies
             except UnavailableError as error:

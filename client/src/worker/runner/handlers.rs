@@ -135,6 +135,8 @@ impl Handlers {
             }
             let outcome = supervise(call, limit).await;
             let took = began.elapsed();
+            let has_seen_loss = jobs.iter().any(|(.., requests)| requests.lock().has_seen_loss);
+            let size = (!has_seen_loss).then_some(jobs.len());
             for (index, (id, receipt, requests)) in jobs.into_iter().enumerate() {
                 let mut requests = requests.lock().close();
                 let failure = match &outcome {
@@ -145,6 +147,7 @@ impl Handlers {
                         if outcome.is_err() || is_fatal {
                             requests.on_error = None;
                         }
+                        requests.fails_with = size;
                         Some(error.message.clone())
                     }
                 };

@@ -73,7 +73,25 @@ async fn a_full_batch_starts_and_a_partial_one_is_returned_at_shutdown() -> Outc
 }
 
 #[tokio::test]
-async fn the_jobs_of_a_failed_batch_are_retried_alone() -> Outcome {
+async fn a_batch_that_keeps_failing_is_split_and_spends_one_attempt() -> Outcome {
+    let (_cluster, client) = setup(Some(attempts(3))).await;
+    add_jobs(&client, 16, 1).await;
+    let mut batches = Batches::start(client.worker("s", "g", "c").batch_size(16).batch_wait(HOUR)).await;
+    let all = Vec::from_iter(0..16);
+    for attempt in [1, 2, 2] {
+        drop(batches.expect(&all, attempt).await);
+    }
+    for _ in 0..8 {
+        let part = batches.next().await;
+        assert_eq!(Vec::from_iter(part.jobs.iter().map(|job| job.deliveries)), [2, 2]);
+        part.finish(&client, &[]);
+    }
+    until_logged(&client, 16).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_last_attempts_of_a_failed_batch_run_alone() -> Outcome {
     for why in ["dropped", "1 outcomes for 3 jobs"] {
         let (_cluster, client) = setup(Some(attempts(2))).await;
         add_jobs(&client, 3, 1).await;

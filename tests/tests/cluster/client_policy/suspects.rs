@@ -15,8 +15,16 @@ async fn a_job_that_crashes_its_worker_dies_alone() -> Outcome {
     }
     assert_eq!(client.xtake("s", "g", "c").count(8).await?.len(), 4);
 
-    // Each run has the name of the one that crashed. New jobs run beside a suspect, and other suspects do not.
+    // Each run has the name of the one that crashed. The first retries all jobs together.
     let builder = client.worker("s", "g", "c").concurrency(8);
+    let mut driven = Driven::start(builder.clone()).await;
+    let mut together = Vec::new();
+    for _ in 0..4 {
+        together.push(timeout(PATIENCE, driven.calls.recv()).await?.expect("a suspect"));
+    }
+    driven.worker.abort().await?;
+
+    // New jobs now run beside a suspect, and other suspects do not.
     let mut driven = Driven::start(builder.clone()).await;
     let _culprit = timeout(PATIENCE, driven.calls.recv()).await?.expect("a suspect");
     let _ = driven.expect(add(&client).await, 1).await.succeed.send(());

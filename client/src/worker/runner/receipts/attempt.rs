@@ -13,6 +13,8 @@ use weir_env::time::Instant;
 
 pub(super) struct Attempt {
     pub(super) number: u64,
+    /// See [`crate::TakenJob::together`].
+    pub(super) together: Option<usize>,
     /// When the server last confirmed the lease.
     pub(super) confirmed: Instant,
     pub(super) ownership: Arc<Ownership>,
@@ -35,6 +37,16 @@ impl Attempt {
     /// Whether the job is a suspect or on its last attempt.
     pub(super) fn is_at_risk(&self, policy: &GroupPolicy) -> bool {
         self.permit.is_some() || policy.is_last_attempt(self.number)
+    }
+
+    /// The largest batch for this job. The server lowers it each time that one of the job's batches fails as a whole.
+    pub(super) fn batch_size_max(&self, policy: &GroupPolicy) -> usize {
+        match self.together {
+            _ if self.is_at_risk(policy) => 1,
+            Some(limit) => limit,
+            None if self.number == 1 => usize::MAX,
+            None => 1,
+        }
     }
 
     /// Notifies the handler, and reports the loss of the lease once, unless the job was cancelled.

@@ -70,10 +70,17 @@ impl Attempts {
     }
 
     /// Gives a suspect back if it may not run together with those that the process already holds.
-    pub(super) fn admit_suspect(&mut self, policy: &GroupPolicy, receipt: Receipt, now: Instant) {
+    pub(super) fn admit_suspect(
+        &mut self,
+        policy: &GroupPolicy,
+        receipt: Receipt,
+        together: usize,
+        now: Instant,
+    ) {
         let Some(attempt) = self.leases.get_mut(receipt) else { return };
-        let is_last = policy.is_last_attempt(attempt.number);
-        attempt.permit = self.suspects.admit(is_last, now);
+        // A crash cannot end a joint retry for good.
+        let is_last = together == 1 && policy.is_last_attempt(attempt.number);
+        attempt.permit = self.suspects.admit(is_last, together, now);
         if attempt.permit.is_none() {
             // The delay lets the suspects with more attempts go first.
             let delay = is_last.then(|| self.suspects.delay(now));
@@ -185,7 +192,7 @@ impl Attempts {
             let deliveries = attempt.number;
             tracing::warn!(target: "weir_client", %id, deliveries, why, "handler failed");
             let (action, delay) = requests.on_error.unwrap_or((Settle::Fail, None));
-            Settlement::failure(action, delay, why)
+            Settlement::failure(action, delay, why).in_batch(requests.fails_with)
         } else {
             if !requests.depends_on_lease && !cx.config.require_receipts {
                 self.results.note_success(*id, attempt.number);

@@ -68,7 +68,9 @@ impl Demand {
         let now = Instant::now();
         let has_suspect = jobs.iter().any(|job| job.is_suspect);
         self.has_backlog = jobs.len() >= self.requested.count.saturating_add(self.requested.ahead);
-        let retries = jobs.iter().filter(|job| job.is_suspect || job.attempt > 1).count();
+        let runs_alone =
+            |job: &&TakenJob| job.is_suspect || job.together.map_or(job.attempt > 1, |limit| limit == 1);
+        let retries = jobs.iter().filter(runs_alone).count();
         self.has_retries = retries > 1 || (self.has_retries && retries > 0);
         if self.has_polled {
             self.note_poll(has_suspect, now);
@@ -117,7 +119,7 @@ impl Demand {
             Portions { ahead: usize::from(recovers), ..Portions::default() }
         };
         self.requested = portions;
-        self.has_polled = limit == Limit::One && portions.count > 0;
+        self.has_polled = matches!(limit, Limit::UpTo(_)) && portions.count > 0;
         (portions.count > 0 || portions.ahead > 0).then_some(portions)
     }
 
@@ -133,7 +135,7 @@ impl Demand {
         // These slots stay free until the reply, because a follower becomes ready only when its
         // predecessor frees another.
         let count = free_slots.saturating_sub(ready);
-        let admits_suspect = *limit == Limit::One;
+        let admits_suspect = matches!(limit, Limit::UpTo(_));
         // A suspect that runs for long does not disable the buffer.
         let holds_new_suspect = matches!(limit, Limit::ZeroFor(age) if *age < SUSPECT_POLL_EVERY);
         let drains_suspects = self.next_poll.is_none() && (admits_suspect || holds_new_suspect);

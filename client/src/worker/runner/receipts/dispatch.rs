@@ -120,13 +120,19 @@ impl Dispatcher<'_> {
     }
 
     fn start_batch(&mut self) {
-        let size = self.cx.config.batch_size;
+        let mut size = self.cx.config.batch_size;
         let mut candidates = BTreeSet::from_iter(self.ready().jobs().take(size).map(turn));
         let mut opened = Vec::new();
         let mut batch = Vec::new();
         while batch.len() < size
             && let Some((_, receipt)) = candidates.pop_first()
         {
+            let limit =
+                self.attempts.leases.get(receipt).and_then(|attempt| attempt.together).unwrap_or(size);
+            if batch.len() >= limit {
+                continue;
+            }
+            size = size.min(limit);
             if let Some(follower) = self.leave_buffer(receipt)
                 && self.ready().is_only_attempt(follower)
             {

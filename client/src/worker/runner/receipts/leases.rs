@@ -100,6 +100,7 @@ impl Leases {
     ) {
         let attempt = Attempt {
             number: job.attempt,
+            together: job.together,
             confirmed: now,
             ownership: Arc::default(),
             permit: None,

@@ -236,13 +236,13 @@ impl Receipts {
             buffered.extend(jobs.iter().map(|job| (job.receipt, job.follows)));
         }
         for job in jobs {
-            let TakenJob { receipt, is_suspect, .. } = job;
+            let TakenJob { receipt, is_suspect, together, .. } = job;
             self.hold(shared, job, sent);
             if let Some(permit) = &reserved {
                 let permit = is_suspect.then(|| Arc::clone(permit));
                 self.taker.takeover().admit(&mut self.attempts, receipt, permit);
             } else if is_suspect {
-                self.attempts.admit_suspect(shared.policy, receipt, Instant::now());
+                self.attempts.admit_suspect(shared.policy, receipt, together.unwrap_or(1), Instant::now());
             }
         }
         let requested = self.taker.demand().requested_count();

@@ -44,12 +44,11 @@ impl<'a> Ready<'a> {
         next.filter(|receipt| self.can_start(*receipt))
     }
 
-    /// The next job that must run alone. A job that fails its whole batch thus costs the others at
-    /// most one attempt.
+    /// The next job that must run alone.
     pub(super) fn next_single(self, policy: &GroupPolicy) -> Option<Receipt> {
         // Last attempts go first, so that none waits while a suspect runs.
         let is_last = |attempt: &Attempt| attempt.is_at_risk(policy) && attempt.permit.is_none();
-        let runs_alone = |attempt: &Attempt| attempt.is_at_risk(policy) || attempt.number > 1;
+        let runs_alone = |attempt: &Attempt| attempt.batch_size_max(policy) == 1;
         self.matching(is_last).chain(self.matching(runs_alone)).next()
     }
 
@@ -62,7 +61,9 @@ impl<'a> Ready<'a> {
     }
 
     pub(super) fn is_batch_due(self, cx: &Context, now: Instant) -> bool {
-        let is_full = self.buffer.unstarted().len() >= cx.config.batch_size;
+        let first = self.jobs().next().and_then(|receipt| self.leases.get(receipt));
+        let size = first.and_then(|first| first.together).unwrap_or(usize::MAX).min(cx.config.batch_size);
+        let is_full = self.buffer.unstarted().len() >= size;
         (is_full || self.batch_deadline(cx).is_some_and(|at| at <= now))
             && self.jobs().next().is_some()
             && self.buffer.unstarted().all(|receipt| self.can_start(receipt))

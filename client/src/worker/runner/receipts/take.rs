@@ -105,7 +105,7 @@ impl Taker {
         // The order of a partition relies on retries going before new entries.
         self.has_sent_retries = !cx.config.exclusive && self.lacks_retries_until.is_none_or(|at| at <= now);
         if self.has_sent_retries {
-            take = take.alternate_retries();
+            take = take.fair_retries(cx.config.prefetch);
         }
         let mut block = cx.block_time(now);
         if let Some(at) = plan.batch_deadline.filter(|at| *at > now) {
@@ -115,7 +115,7 @@ impl Taker {
             _ if takes_over => take.count(1).suspects(1),
             // A repeated token may return a suspect, which the reply marks because of `AHEAD`.
             _ if count == 0 => take,
-            Limit::One if !is_ordered => take.suspects(1).block(block),
+            Limit::UpTo(room) if !is_ordered => take.suspects(room.min(count) as u64).block(block),
             Limit::ZeroFor(time) if !is_ordered => take.suspects(0).block(block.min(time)),
             // With a limit, new entries of a partition would overtake those with expired leases.
             _ => take.block(block),

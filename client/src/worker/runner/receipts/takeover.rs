@@ -78,7 +78,7 @@ impl Takeover {
             cx.send(async move { ReceiptEvent::TakeoverListed(list.await) });
         } else if is_idle {
             let is_last = self.left.values().next() == Some(&true);
-            self.permit = suspects.admit(is_last, now);
+            self.permit = suspects.admit(is_last, 1, now);
             if self.permit.is_none() {
                 pause(cx);
             }
