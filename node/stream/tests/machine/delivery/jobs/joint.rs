@@ -116,14 +116,19 @@ fn a_batch_is_retried_whole_twice_and_then_in_parts_until_its_bad_job_is_alone()
     }
 }
 
+/// The jobs that a worker has taken and not yet run, each with its limit.
+type Buffer = Vec<(JobReceipt, usize)>;
+
 /// Runs one batch of up to 100 jobs within their limits. It is postponed unless `succeeds`. Returns its size.
-fn run_batch(shard: &mut Shard, succeeds: impl FnOnce(&[JobReceipt]) -> bool) -> usize {
+fn run_batch(shard: &mut Shard, buffer: &mut Buffer, succeeds: impl FnOnce(&[JobReceipt]) -> bool) -> usize {
     shard.wait_ms(7);
-    let jobs = shard.jobs(take("a", 100));
-    let limits = jobs.iter().filter_map(|job| values(job, "together").parse().ok());
-    let receipts = Vec::from_iter(jobs.iter().map(receipt_of));
-    let (batch, rest) = receipts.split_at(limits.fold(jobs.len(), usize::min));
-    shard.settle(Unstarted, rest);
+    let jobs = shard.jobs(take("a", 100 - buffer.len() as u32));
+    buffer.extend(jobs.iter().map(|job| (receipt_of(job), values(job, "together").parse().unwrap_or(100))));
+    let mut size = 0;
+    while size < buffer.len() && buffer[..=size].iter().all(|(_, limit)| size < *limit) {
+        size += 1;
+    }
+    let batch = &Vec::from_iter(buffer.drain(..size).map(|(receipt, _)| receipt));
     let action = match batch.len() {
         _ if succeeds(batch) => Done,
         1 => Silent,
@@ -136,10 +141,10 @@ fn run_batch(shard: &mut Shard, succeeds: impl FnOnce(&[JobReceipt]) -> bool) ->
 #[test]
 fn a_rate_limit_that_postpones_most_batches_leaves_them_large() {
     for mut shard in queues(2000, 3) {
-        let (mut left, mut calls) = (2000, 0);
+        let (mut left, mut calls, mut buffer) = (2000, 0, Buffer::new());
         while left > 0 {
             calls += 1;
-            let size = run_batch(&mut shard, |_| calls % 7 == 0);
+            let size = run_batch(&mut shard, &mut buffer, |_| calls % 7 == 0);
             left -= if calls % 7 == 0 { size } else { 0 };
         }
         assert!(calls / 7 <= 32, "{calls}");
@@ -150,8 +155,11 @@ fn a_rate_limit_that_postpones_most_batches_leaves_them_large() {
 fn jobs_that_postpone_every_batch_are_separated_from_the_others() {
     for (bad, calls) in [(&[40][..], 40), (&[10, 40, 70], 300)] {
         for mut shard in queues(100, 3) {
+            let mut buffer = Buffer::new();
             for _ in 0..calls {
-                run_batch(&mut shard, |batch| batch.iter().all(|receipt| !bad.contains(&receipt.id.ms)));
+                run_batch(&mut shard, &mut buffer, |batch| {
+                    batch.iter().all(|receipt| !bad.contains(&receipt.id.ms))
+                });
             }
             let left = (1..=100).filter(|n| !state_of(&shard, &format!("{n}-0")).starts_with("finished"));
             assert_eq!(Vec::from_iter(left), bad);
