@@ -14,7 +14,9 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(15);
 
 /// `was_down` tells whether the node with an address was down or frozen during the whole request.
 pub(crate) fn check_green(status: &Status, was_down: impl Fn(&str) -> bool) -> Result<(), Evidence> {
-    for node in status.nodes.iter().filter(|node| was_down(&node.address)) {
+    // The member that has answered is up. If it has just moved to another machine, the map still has its old address.
+    for node in status.nodes.iter().filter(|node| node.name != status.reported_by && was_down(&node.address))
+    {
         let has_replica =
             status.groups().flat_map(|group| &group.replicas).any(|replica| replica.node == node.name);
         if node.up {
@@ -36,6 +38,19 @@ mod tests {
     use weir_admin::{NodeStatus, ReplicaStatus};
 
     use super::*;
+
+    #[test]
+    fn a_member_that_answers_from_a_new_address_is_up() {
+        let node =
+            NodeStatus { name: "n1".into(), address: "old:7001".into(), up: true, ..NodeStatus::default() };
+        let status = |reported_by: &str| Status {
+            reported_by: reported_by.into(),
+            nodes: vec![node.clone()],
+            ..Status::default()
+        };
+        assert!(check_green(&status("n1"), |_| true).is_ok());
+        assert!(check_green(&status("n2"), |_| true).is_err());
+    }
 
     #[test]
     fn a_dead_member_that_is_shown_as_up_or_whose_shard_is_healthy_is_seen() {
