@@ -80,6 +80,11 @@ impl Place {
         Place::last_from(last.filter(|last| (first..end).contains(last)).unwrap_or(first), cause, floor)
     }
 
+    /// Orders the parked rows of a lane. Those that go first all have rank 0, so that their IDs decide.
+    pub(crate) fn parked_rank(self) -> u64 {
+        if self.0 >> TIME_SHIFT == PARKED_MS { 0 } else { self.0 }
+    }
+
     /// The first place after all rows in the millisecond that begins at `start`, or in the next one with room.
     fn last_from(mut start: u64, cause: Cause, floor: impl Fn(Place) -> Option<Place>) -> Place {
         let free = loop {

@@ -8,7 +8,7 @@ use crate::stream::Place;
 use alloc::boxed::Box;
 use weir_types::EntryId;
 
-/// (tag, whether it is a suspect), (place, ID). While a diff is applied, two entries can have the same place.
+/// (tag, whether it is a suspect), (rank, ID).
 type Row = ((u64, u16), (u64, EntryId));
 
 pub(super) type ParkedDebris = Debris<Row, ()>;
@@ -27,7 +27,7 @@ struct Tables {
 }
 
 fn row(id: EntryId, tag: Tag, place: Place) -> Row {
-    ((tag.encode(), place.is_suspect().into()), (place.0, id))
+    ((tag.encode(), place.is_suspect().into()), (place.parked_rank(), id))
 }
 
 impl ParkedOrder {

@@ -125,6 +125,19 @@ fn a_job_that_is_returned_unstarted_goes_ahead_of_the_postponed_ones() {
 }
 
 #[test]
+fn jobs_that_are_returned_unstarted_keep_the_order_of_their_ids() {
+    let mut shard = with_postponed(Layout::OneWideKey, 0);
+    let taken = Vec::from_iter(shard.jobs(alternating(xtake("g", "a", 5, None))).iter().map(receipt_of));
+    for receipt in taken.iter().rev() {
+        shard.settle(SettleAction::Unstarted, &[*receipt]);
+    }
+    let ids = Vec::from_iter(taken.iter().map(|receipt| receipt.id));
+    let mut started = start_jobs(&mut shard, 0, || alternating(xtake("g", "a", 1, None)));
+    started.retain(|id| ids.contains(id));
+    assert_eq!((ids.len(), started), (5, ids));
+}
+
+#[test]
 fn the_shares_do_not_depend_on_the_gaps_between_ids() {
     for gap in [19, 87, 89, 231, 500, 1000, 60_000] {
         let mut shard =

@@ -3,6 +3,9 @@
 use super::flow::PARKED;
 use super::{FATAL, Group, Id, Model, Name, Policy, Row, fields, text};
 
+/// Added to the turn of each parked retry that waits behind the jobs that were returned unstarted.
+pub(super) const BEHIND: u64 = 1 << 40;
+
 impl Group {
     pub(super) fn is_exhausted(&self, deliveries: u64, reason: Name) -> bool {
         self.policy
@@ -22,7 +25,7 @@ impl Group {
     /// Makes a due retry wait for its turn. From level 10, only the jobs that were returned unstarted go ahead of others.
     pub(super) fn park(&mut self, id: Id) -> &mut Row {
         let Row { deliveries, reason, at, .. } = self.pending[&id];
-        let behind = if self.flow.is_level10 && at > 0 { 1 << 40 } else { 0 };
+        let behind = if self.flow.is_level10 && at > 0 { BEHIND } else { 0 };
         let row = self.release(id, deliveries, reason, PARKED);
         row.turn += behind;
         row

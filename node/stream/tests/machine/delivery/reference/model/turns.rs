@@ -99,8 +99,9 @@ impl Group {
                     }
                     let parked = self.rows(|row| row.at == PARKED).into_iter().map(|(id, _)| id);
                     let lane = |id: &Id| (self.flow.key_of.get(id), self.flow.level_of.get(id));
-                    let first =
-                        parked.filter(|other| lane(other) == lane(&id)).find(|other| !is_skipped(other));
+                    let first = parked
+                        .filter(|other| lane(other) == lane(&id) && !is_skipped(other))
+                        .min_by_key(|other| (self.pending[other].turn.max(super::retries::BEHIND), *other));
                     first.filter(|first| !is_withheld(first)).unwrap_or(id)
                 });
                 offers.extend(id.map(|id| Offer { key: key.clone(), level, id, has_new }));
