@@ -214,7 +214,8 @@ impl Group {
         }
         let limit = self.jobs.limit(id);
         let is_postponed_alone = action == "silent" && batch.is_none() && delay > Some(0);
-        if (action == "fail" || is_postponed_alone) && self.jobs.postponed.remove(&id) && is_postponed_alone {
+        let was_postponed = (action == "fail" || is_postponed_alone) && self.jobs.postponed.remove(&id);
+        if was_postponed && is_postponed_alone {
             self.jobs.limits.insert(id, 1);
         }
         match batch.map(u64::from) {
