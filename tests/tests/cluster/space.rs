@@ -231,11 +231,14 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     async fn deleting_frees_a_volume_that_another_program_filled_to_the_last_byte() {
         admit_heavy();
-        let (cluster, _mounts) = on_volumes(64 * MIB, "").await;
+        let (mut cluster, _mounts) = on_volumes(64 * MIB, "").await;
         write(&cluster.addresses(), "XADD a * f", 100_000, 150).await.expect("it fits");
+        let filler = vec![1; 64 * MIB];
         for node in 0..3 {
-            std::fs::write(cluster.data(node).join("other"), vec![1; 64 * MIB])
-                .expect_err("the volume fills up");
+            // A node that sees its space shrink compacts its WAL, and then has room again.
+            cluster.pause(node).expect("paused");
+            std::fs::write(cluster.data(node).join("other"), &filler).expect_err("the volume fills up");
+            cluster.resume(node).expect("resumed");
         }
         for node in 0..3 {
             expect_probe(&cluster, node, "/readyz", "503", "disk full").await;
