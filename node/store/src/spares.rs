@@ -130,16 +130,27 @@ impl Spares {
         act()
     }
 
-    /// Deletes files to free `bytes` for a snapshot. One file stays as the reserve. Returns `false`, deleting nothing, if
-    /// the others are too small.
+    /// Deletes files to free `bytes` for a snapshot. One file stays as the reserve, but gives up a quarter if that is needed.
+    /// Returns `false`, changing nothing, if that frees too little.
     pub(crate) fn lend(&self, disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<bool, Error> {
         let mut state = self.lock();
         let kept = state.ready.len().min(1);
-        if state.ready.iter().skip(kept).map(|spare| spare.len).sum::<u64>() < bytes {
+        let missing = bytes.saturating_sub(state.ready.iter().skip(kept).map(|spare| spare.len).sum());
+        // The queued entries can need half of a segment.
+        let least = self.segment_bytes() / 4 * 3;
+        if missing > state.ready.front().map_or(0, |reserve| reserve.len.saturating_sub(least)) {
             return Ok(false);
         }
         let lent = state.ready.split_off(kept);
+        let reserve = if missing > 0 { state.ready.pop_front() } else { None };
+        // The writer waits for a job's files instead of failing to allocate its own.
+        let _turn = (reserve.is_some() && !std::mem::replace(&mut state.busy, true))
+            .then(|| JobTurn(self.inner.clone()));
         drop(state);
+        if let Some(reserve) = reserve {
+            cut(disk, &reserve.path, least).map_err(|e| Error::io("truncate", &reserve.path, e))?;
+            self.lock().ready.push_front(Spare { len: least, ..reserve });
+        }
         for Spare { path, .. } in lent {
             disk.remove_file(&path).map_err(|e| Error::io("remove", &path, e))?;
         }
@@ -349,4 +360,10 @@ fn make(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<()> {
         let _ = disk.remove_file(path);
     }
     made
+}
+
+fn cut(disk: &dyn Disk, path: &Path, len: u64) -> io::Result<()> {
+    let mut file = disk.open(path, OpenMode::ReadWrite)?;
+    file.set_len(len)?;
+    file.sync_data()
 }

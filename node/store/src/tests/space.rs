@@ -64,6 +64,18 @@ async fn a_full_disk_rejects_appends_but_not_votes_or_truncations_and_recovers_b
     }
 }
 
+#[test]
+fn the_last_spare_file_lends_a_quarter_of_its_space_once() {
+    let (disk, dir) = (FaultDisk::default(), Path::new(DIR));
+    let options = crate::WalOptions { spare_segments: 1, ..options(Durability::Always) };
+    let (files, quarter) = (disk.env().disk, options.segment_bytes / 4);
+    files.create_dir_all(dir).unwrap();
+    let spares = Spares::adopt(&*files, dir, &[], &options).unwrap();
+    spares.make_missing(&*files, dir, &options).unwrap();
+    let lent = [quarter + 1, 1, 1].map(|bytes| spares.lend(&*files, dir, bytes).unwrap());
+    assert_eq!((lent, spares.bytes(), disk.used()), ([false, true, false], 3 * quarter, 3 * quarter));
+}
+
 #[tokio::test(start_paused = true)]
 async fn compaction_waits_if_the_measured_free_space_is_gone() {
     let (disk, options) = (FaultDisk::default(), options(Durability::Always));
