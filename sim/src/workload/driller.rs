@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rand::Rng;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
 
@@ -37,8 +37,8 @@ struct Driller {
     /// The hash tag of all its keys.
     tag: String,
     key: String,
-    /// The ID of its open import.
-    load: Option<u64>,
+    /// The ID of its open import, and when it began to open it. It never renews the import.
+    load: Option<(u64, Instant)>,
 }
 
 /// Repeats one kind of drill during the faults.
@@ -80,6 +80,11 @@ impl Driller {
         match self.run_steps(&steps).await {
             Ok(()) => recorder.count_events(&format!("drills of {}", kind.invariant), 1),
             Err(Stop::Abandoned) => recorder.count_events("abandoned drills", 1),
+            Err(Stop::Violated(_))
+                if self.load.is_some_and(|(_, opened)| restorer::may_have_lapsed(opened)) =>
+            {
+                recorder.count_events("abandoned drills", 1);
+            }
             Err(Stop::Violated(text)) => recorder.violation(kind.invariant, format!("{}: {text}", self.key)),
         }
         self.unfollow().await;
@@ -167,7 +172,7 @@ impl Driller {
     }
 
     async fn follow(&mut self) -> Result<(), Stop> {
-        let id = *self.load.insert(self.me.stage.recorder.token());
+        let (id, _) = *self.load.insert((self.me.stage.recorder.token(), Instant::now()));
         for shard in 0..self.me.stage.shards {
             let open =
                 command(&format!("WEIR LOAD FOLLOW {shard} {id} 0 source{id} drill {FOLLOWED_DATABASE}"));
@@ -183,7 +188,7 @@ impl Driller {
     }
 
     async fn unfollow(&mut self) {
-        let Some(id) = self.load.take() else { return };
+        let Some((id, _)) = self.load.take() else { return };
         for shard in 0..self.me.stage.shards {
             restorer::end(&mut self.me, shard, id).await;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::Rng;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::Value;
 use weir_stream::{
@@ -13,7 +13,7 @@ use weir_stream::{
     delivery::{DeliveryCommand, JobRelation, RecordCommand, Xsubmit},
     dump::contents,
     key_slot,
-    transfer::{SlotSet, encode},
+    transfer::{LOAD_IDLE_MS_MAX, SlotSet, encode},
 };
 
 use super::{Worker, client::ErrorReply, words};
@@ -29,6 +29,14 @@ const READ_RECORDS: &str = "local jobs = {} \
     return jobs[1] and table.concat(jobs, ', ')";
 const RECORDS: &str = "a waiting a, a waiting a, c scheduled c, d blocked d";
 
+/// How an attempt to restore a backup has ended.
+enum Attempt {
+    Completed,
+    Abandoned,
+    /// An outage has outlasted the load. Its last step may have been applied.
+    Lapsed,
+}
+
 /// Two streams with pending entries, and possibly one with job records, in one slot.
 struct Backup {
     tag: String,
@@ -38,9 +46,10 @@ struct Backup {
 }
 
 pub(super) async fn run(mut me: Worker) {
-    let (mut restored, mut shard) = (Vec::new(), 0);
+    let (mut restored, mut shard, mut lapsed) = (Vec::new(), 0, 0);
     'work: while me.again().await {
-        let mut backup = Backup::new(format!("{{r{}}}", restored.len()), me.client.rng().random_range(1..12));
+        let tag = format!("{{r{}}}", restored.len() + lapsed);
+        let mut backup = Backup::new(tag, me.client.rng().random_range(1..12));
         // XJOB fails until the cluster has a format level with records.
         if me.client.insist(&backup.tag, &words(&["XJOB", &backup.tag, "IDS", "1", "a"])).await.is_ok() {
             backup.add_records();
@@ -50,9 +59,13 @@ pub(super) async fn run(mut me: Worker) {
             let done = load(&mut me, &backup, shard, id).await;
             end(&mut me, shard, id).await;
             match done {
-                Some(true) => break,
-                Some(false) if !me.again().await => break 'work,
-                Some(false) => {}
+                Some(Attempt::Completed) => break,
+                Some(Attempt::Abandoned) if !me.again().await => break 'work,
+                Some(Attempt::Abandoned) => {}
+                Some(Attempt::Lapsed) => {
+                    lapsed += 1;
+                    continue 'work;
+                }
                 None => shard = (shard + 1) % me.stage.shards,
             }
             if shard == 0 && !me.again().await {
@@ -69,9 +82,14 @@ pub(super) async fn run(mut me: Worker) {
     }
 }
 
-/// Returns whether the load was completed, or `None` if the shard cannot take the backup now.
-async fn load(me: &mut Worker, backup: &Backup, shard: u32, id: u64) -> Option<bool> {
-    let mut sequence = 0..;
+/// Whether the server may have ended a load whose last step was sent at `renewed`.
+pub(super) fn may_have_lapsed(renewed: Instant) -> bool {
+    renewed.elapsed() >= Duration::from_millis(LOAD_IDLE_MS_MAX)
+}
+
+/// Returns `None` if the shard cannot take the backup now.
+async fn load(me: &mut Worker, backup: &Backup, shard: u32, id: u64) -> Option<Attempt> {
+    let (mut sequence, mut renewed) = (0.., Instant::now());
     let mut step = |verb: &str, args: &[&str]| {
         let numbers = [u64::from(shard), id, sequence.next().unwrap_or(0)].map(|number| number.to_string());
         [words(&["WEIR", "LOAD", verb]), numbers.to_vec(), words(args)].concat()
@@ -91,19 +109,24 @@ async fn load(me: &mut Worker, backup: &Backup, shard: u32, id: u64) -> Option<b
     for (at, (command, payload)) in steps.into_iter().enumerate() {
         if at <= staging && me.client.rng().random_ratio(1, 20) {
             verify(me, backup, false).await;
-            return Some(false);
+            return Some(Attempt::Abandoned);
         }
+        let sent = Instant::now();
         // The CLI repeats a step whose reply it has missed.
         for _ in 0..1 + u32::from(me.client.rng().random_ratio(1, 6)) {
             if let Err(error) = request(me, command.clone(), payload.clone()).await {
+                if error.0.contains("stalled for a minute") && may_have_lapsed(renewed) {
+                    return Some(Attempt::Lapsed);
+                }
                 me.stage
                     .recorder
                     .violation(restores_are_exact::NAME, format!("{}: {error}", command.join(" ")));
-                return Some(true);
+                return Some(Attempt::Completed);
             }
         }
+        renewed = sent;
     }
-    Some(true)
+    Some(Attempt::Completed)
 }
 
 /// Ends a load, whether or not it was opened.
