@@ -3,6 +3,7 @@
 mod batch;
 mod delivery;
 mod ops;
+mod parking;
 mod receipt_ops;
 #[cfg(feature = "serde")]
 mod results;

@@ -1,5 +1,6 @@
 //! The requests that a worker sends for jobs with receipts.
 
+use super::parking::{FAN_OUT_DELAY, Parking, fans_out};
 use super::tally::Tally;
 use super::{Config, ops};
 use crate::command::Cmd;
@@ -238,10 +239,10 @@ pub(super) async fn commit(
     client: Client,
     config: Config,
     mut commit: Commit,
-    full_warning: FullWarning,
+    (full_warning, parking): (FullWarning, Parking),
 ) -> Result<Guarded, Error> {
     let (receipt, mut failures, mut unknown) = (commit.receipt, 0, 0);
-    let mut waiting = None;
+    let (mut waiting, mut parked) = (None, None);
     loop {
         let error = match commit.send(&client, &config).await {
             Err(error) if commit.progress.is_some() && (error.is_full() || exceeds_notes_limit(&error)) => {
@@ -265,11 +266,21 @@ pub(super) async fn commit(
         }
         if error.is_full() {
             full_warning.report(&error);
-            waiting.get_or_insert_with(|| full_warning.waiting.charge(1));
+            if !fans_out(&commit.writes) {
+                waiting.get_or_insert_with(|| full_warning.waiting.charge(1));
+            } else if parked.is_none() {
+                parked = parking.park(&commit.writes);
+                let why = format!("CommitFailed: {error}");
+                let give_back = Settlement::failure(Settle::Silent, Some(FAN_OUT_DELAY), &why);
+                if parked.is_none() && give_back.call(&client, &config, &[receipt]).await.is_ok() {
+                    return Ok(Guarded::Stale);
+                }
+            }
         } else {
             tracing::warn!(target: "weir_client", id = %receipt.id, %error, "failed to commit a job; retrying");
         }
-        weir_env::time::sleep(client.inner.backoff(failures)).await;
+        let extra_pause = if parked.is_some() { parking.pause() } else { Duration::ZERO };
+        weir_env::time::sleep(client.inner.backoff(failures) + extra_pause).await;
     }
 }
 

@@ -9,6 +9,8 @@ import type { Place } from "./roster.js";
 
 const COMMIT_PAUSE_MS_MIN = 100;
 const COMMIT_PAUSE_MS_MAX = 2000;
+/** With many parked commits, the pauses grow, so that repeating them takes little time. */
+const COMMIT_PAUSE_MS_PER_PARKED = 50;
 /** Larger notes would delay the take whose pipeline they share. */
 const JOINING_NOTE_CHARS_MAX = 4096;
 
@@ -88,6 +90,11 @@ export class Attempt extends Execution {
     return this.result === DONE && this.writes.length > 0;
   }
 
+  /** Whether its commit submits several jobs. Only other jobs of the queue may be able to make room for those. */
+  get fansOut(): boolean {
+    return this.hasCommit && this.writes.filter(([name]) => name === "XSUBMIT").length > 1;
+  }
+
   /** The options of XSETTLE that store the notes. */
   get noteArguments(): string[] {
     const { progress, result } = this.notes;
@@ -112,9 +119,9 @@ export class Attempt extends Execution {
     return `job ${this.taken.job ?? this.taken.id} (attempt ${this.taken.attempt})`;
   }
 
-  postponeCommit(): void {
+  postponeCommit(parked = 0): void {
     this.#commitAt = performance.now() + (this.#commitPauseMs * (1 + Math.random())) / 2;
-    this.#commitPauseMs = Math.min(2 * this.#commitPauseMs, COMMIT_PAUSE_MS_MAX);
+    this.#commitPauseMs = Math.min(2 * this.#commitPauseMs, COMMIT_PAUSE_MS_MAX + parked * COMMIT_PAUSE_MS_PER_PARKED);
   }
 
   startTimeout(): void {

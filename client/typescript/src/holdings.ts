@@ -12,6 +12,8 @@ import type { Argument, Command } from "./socket.js";
 import type { Policy } from "./stream.js";
 
 export const TICK_MS = 50;
+const PARKED_MAX = 1000;
+const PARKED_BYTES_MAX = 64 << 20;
 
 export class Holdings {
   /** The attempts that are not settled. */
@@ -22,6 +24,8 @@ export class Holdings {
   readonly buffered = new Roster<Attempt>(2);
   /** Those whose commit a full server has refused. */
   readonly awaitingRoom = new Set<Attempt>();
+  /** The fan-outs that it has refused. They use no slot. */
+  readonly parked = new Set<Attempt>();
   /** The attempts whose handlers have not returned, even if they were cancelled. */
   readonly running = new Roster<Attempt>(3);
   /** Those that were cancelled. */
@@ -63,10 +67,10 @@ export class Holdings {
     return performance.now() >= this.lacksAheadUntil;
   }
 
-  /** The number of held attempts, without those of cancelled handlers. */
+  /** The number of held attempts, without the parked ones and those of cancelled handlers. */
   get unconfirmed(): number {
-    const { held, abandoned } = this;
-    return held.size - (abandoned.size && [...abandoned].filter((attempt) => held.has(attempt)).length);
+    const { held, abandoned, parked } = this;
+    return held.size - parked.size - (abandoned.size && [...abandoned].filter((attempt) => held.has(attempt)).length);
   }
 
   updatePolicy(reply: unknown): void {
@@ -135,6 +139,20 @@ export class Holdings {
     return true;
   }
 
+  /** Frees the slot of a refused fan-out. Returns false if the worker cannot keep it. */
+  park(attempt: Attempt): boolean {
+    if (this.parked.has(attempt)) return true;
+    let bytes = attempt.writtenBytes;
+    for (const each of this.parked) bytes += each.writtenBytes;
+    if (attempt.follower || this.parked.size >= PARKED_MAX || bytes > PARKED_BYTES_MAX) return false;
+    this.parked.add(attempt);
+    this.active.delete(attempt);
+    this.unsettledBytes -= attempt.unsettledBytes;
+    attempt.unsettledBytes = 0;
+    this.notify();
+    return true;
+  }
+
   /** Replaces a success that the server has refused. */
   revoke(attempt: Attempt, result: Result): void {
     attempt.ticket?.close();
@@ -178,6 +196,7 @@ export class Holdings {
     this.held.delete(attempt);
     this.active.delete(attempt);
     if (this.awaitingRoom.size > 0) this.awaitingRoom.delete(attempt);
+    if (this.parked.size > 0) this.parked.delete(attempt);
     this.unsettledBytes -= attempt.unsettledBytes;
     attempt.ticket?.close();
     if (attempt.follower) attempt.follower.predecessor = undefined;

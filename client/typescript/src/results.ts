@@ -13,6 +13,8 @@ import type { Command } from "./socket.js";
 
 /** Refused commits share one warning, until none has been refused for this long. */
 const FULL_QUIET_MS = 60_000;
+/** When a refused fan-out that the worker cannot keep runs again. */
+const FAN_OUT_DELAY_MS = 60_000;
 const NOTES_TOO_LARGE = /a job's notes are limited|a job has at most \d+ notes/;
 
 /** The attempts of one run. */
@@ -139,16 +141,22 @@ export class Results {
     }
   }
 
-  #waitForRoom(attempt: Attempt, { message }: ServerError): void {
-    attempt.postponeCommit();
-    this.jobs.awaitingRoom.add(attempt);
-    if (this.jobs.settlesBehind) this.jobs.active.add(attempt);
+  #waitForRoom(attempt: Attempt, refusal: ServerError): void {
+    if (!attempt.fansOut) {
+      attempt.postponeCommit();
+      this.jobs.awaitingRoom.add(attempt);
+      if (this.jobs.settlesBehind) this.jobs.active.add(attempt);
+    } else if (this.jobs.park(attempt)) {
+      attempt.postponeCommit(this.jobs.parked.size);
+    } else {
+      this.jobs.revoke(attempt, { ...failedCommit(refusal), delayMs: FAN_OUT_DELAY_MS });
+    }
     // Results are sent in the order of this set, so repeated commits starve no others.
     this.jobs.held.delete(attempt);
     this.jobs.held.add(attempt);
     if (performance.now() >= this.#warnFullAt) {
       this.jobs.definition.warn(
-        `the server is full; keeping finished jobs and repeating their commits until it has room: ${message}`,
+        `the server is full; keeping finished jobs and repeating their commits until it has room: ${refusal.message}`,
       );
     }
     this.#warnFullAt = performance.now() + FULL_QUIET_MS;

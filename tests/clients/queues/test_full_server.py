@@ -1,5 +1,6 @@
 """Workers on nodes that are above maxmemory."""
 
+import pytest
 from programs import once_per_package, until
 from weir_queue import Counts, NewJob
 
@@ -42,6 +43,18 @@ def test_refused_commits_are_repeated_without_their_handlers_while_others_commit
     assert (len(worker.events("start")), worker.log.count("OOM"), db("GET", f"{app.name}:count")) == (3, 1, "2")
 
 
+@pytest.mark.parametrize("options", [{}, {"take_ahead": True}])
+def test_refused_fan_outs_let_other_jobs_have_their_slots(app, db, queue, full, options):
+    db("SET", f"{app.name}:old", 1)
+    splits = [{"writes": [["XSUBMIT", f"{app.name}:pages", "g", f"{split}.{page}", "FIELDS", 1, "f", "v"] for page in "ab"]} for split in range(5)]
+    queue.add_many(map(NewJob, [*splits, {"writes": [["DEL", f"{app.name}:old"]]}]))
+    with full(BEYOND_RESERVE):
+        worker = app.worker("--drain", options={"concurrency": 1, **options})
+        until(lambda: not db("EXISTS", f"{app.name}:old"))
+        assert queue.counts() == Counts(0, 5, 0, 0, 0)
+    assert (worker.summary(), len(worker.events("start")), db("XLEN", f"{app.name}:pages")) == ({"done": 6}, 6, 10)
+
+
 def test_a_refused_commit_ends_with_its_lease_or_a_shutdown(app, db, queue, full):
     lost, _ = queue.add_many([NewJob(large_commit(app))] * 2)
     with full(BEYOND_RESERVE):
@@ -82,14 +95,12 @@ def test_jobs_can_be_managed_on_a_full_server(app, queue, full):
     assert queue.counts() == Counts(0, 0, 0, 0, 0)
 
 
-def test_a_refused_result_waits_for_room_and_refused_progress_does_not(app, queue, full):
+def test_a_full_server_stores_an_awaited_result_and_refused_progress_does_not_wait(app, queue, full):
     progress = {"progress": ["x" * 60_000]}
     large, plain, unwanted = queue.submit_many(map(NewJob, [{"result_bytes": 500_000, **progress}, progress, {}]))
-    # On a full server, the records of ended jobs shrink unless they are inputs.
     queue.submit({}, after=[large], delay="1h")
     with full(BEYOND_RESERVE):
         assert app.producer().call("job.cancel", unwanted.id) == "cancelled"
         worker = app.worker("--drain", options={"concurrency": 2})
-        until(lambda: WARNING in worker.log and plain.status().state == "done")
-        assert large.status().state == "running"
+        until(lambda: plain.status().state == large.status().state == "done")
     assert (worker.summary(), len(worker.events("start")), len(large.result())) == ({"done": 2}, 2, 500_000)

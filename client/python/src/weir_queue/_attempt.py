@@ -19,6 +19,8 @@ PACKAGE = os.path.dirname(__file__) + os.sep
 ERROR_BYTES_MAX = 1024 - MARK_BYTES_MAX
 HEADLINE_BYTES_MAX = 300
 COMMIT_PAUSE_SECONDS_MIN, COMMIT_PAUSE_SECONDS_MAX = 0.1, 2.0
+# With many parked commits, the pauses grow, so that repeating them takes little time.
+COMMIT_PAUSE_SECONDS_PER_PARKED = 0.05
 
 
 class Result(NamedTuple):
@@ -139,14 +141,18 @@ class Attempt:
     def has_commit(self) -> bool:
         return self.result == DONE and bool(self.job._writes)
 
+    def fans_out(self) -> bool:
+        """Whether its commit submits several jobs. Only other jobs of the queue may be able to make room for those."""
+        return self.has_commit() and sum(write[0] == "XSUBMIT" for write in self.job._writes) > 1
+
     def notes(self) -> dict[str, bytes]:
         """Returns the notes that go with the settlement."""
         notes = {} if self.omits_progress else self.job._notes
         return {**notes, "result": self.job._result} if self.job._result and self.result == DONE else notes
 
-    def postpone_commit(self) -> None:
+    def postpone_commit(self, parked: int = 0) -> None:
         self.commit_at = time.monotonic() + random.uniform(self.commit_pause / 2, self.commit_pause)
-        self.commit_pause = min(2 * self.commit_pause, COMMIT_PAUSE_SECONDS_MAX)
+        self.commit_pause = min(2 * self.commit_pause, COMMIT_PAUSE_SECONDS_MAX + parked * COMMIT_PAUSE_SECONDS_PER_PARKED)
 
 
 def note_arguments(notes: dict[str, bytes]) -> Command:

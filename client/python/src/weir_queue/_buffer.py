@@ -304,15 +304,19 @@ class Buffer(HeldJobs):
         else:
             del self.calls[lead]
 
+    def _free_slot(self, attempt: Attempt) -> None:
+        if attempt in self.active:
+            self._deactivate(attempt)
+        self.finished_bytes -= self.finished.pop(attempt, 0)
+
     def _remove(self, attempt: Attempt, is_accepted: bool) -> None:
         if not attempt.is_dropped and (not is_accepted or attempt.result != DONE):
             self._stop_run(attempt)
-        if attempt in self.active:
-            self._deactivate(attempt)
+        self._free_slot(attempt)
         attempt.unlink()
         if attempt not in self.running:
             attempt.batch = ()  # This cycle would keep the data in memory.
         self.unsettled.discard(attempt)
         self.refused.discard(attempt)
         self.returning.discard(attempt)
-        self.finished_bytes -= self.finished.pop(attempt, 0)
+        self.parked.pop(attempt, None)

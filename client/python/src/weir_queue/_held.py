@@ -7,6 +7,7 @@ from ._attempt import CANCELLED, Attempt, Result, log_failure, result_of
 from ._suspects import gate
 
 TICK_SECONDS = 0.05
+PARKED_MAX, PARKED_BYTES_MAX = 1000, 64 << 20
 
 
 class HeldJobs:
@@ -19,6 +20,8 @@ class HeldJobs:
         """The attempts whose handlers have not returned."""
         self.abandoned: set[Attempt] = set()
         """The running attempts that were cancelled."""
+        self.parked: dict[Attempt, int] = {}
+        """The fan-outs that wait for room on the server, with their sizes. They use no slot."""
         self.has_cancelled = False
         self.has_room, self.has_results, self.closed = threading.Event(), threading.Event(), threading.Event()
         self.has_jobs = threading.Event()
@@ -43,7 +46,8 @@ class HeldJobs:
     def free_slots(self, slots: int) -> int:
         """Only active attempts use a slot, until there are as many unconfirmed results as slots."""
         with self.lock:
-            return min(slots - len(self.active), 2 * slots - len(self.unsettled) + len(self.unsettled & self.abandoned))
+            unconfirmed = len(self.unsettled) - len(self.unsettled & self.abandoned) - len(self.parked)
+            return min(slots - len(self.active), 2 * slots - unconfirmed)
 
     def abandoned_calls(self) -> int:
         with self.lock:
@@ -95,6 +99,19 @@ class HeldJobs:
     def postpone_commit(self, attempt: Attempt) -> None:
         attempt.postpone_commit()
 
+    def park(self, attempt: Attempt) -> bool:
+        """Postpones a refused fan-out, and frees its slot. Returns False if the worker cannot keep it."""
+        with self.lock:
+            if attempt not in self.parked:
+                size = attempt.job._written_bytes
+                if attempt.follower or len(self.parked) >= PARKED_MAX or sum(self.parked.values()) + size > PARKED_BYTES_MAX:
+                    return False
+                self.parked[attempt] = size
+                self._free_slot(attempt)
+            attempt.postpone_commit(len(self.parked))
+        self.advance()
+        return True
+
     def end_run(self, attempt: Attempt) -> bool:
         """Gives up the followers of an attempt that has not succeeded. Returns False while one of them still runs."""
         return True
@@ -124,6 +141,10 @@ class HeldJobs:
         if not attempt.has_commit() and result is not CANCELLED:
             self.active.discard(attempt)
 
+    def _free_slot(self, attempt: Attempt) -> None:
+        self.active.discard(attempt)
+
     def _remove(self, attempt: Attempt, is_accepted: bool) -> None:
+        self.parked.pop(attempt, None)
         self.unsettled.discard(attempt)
         self.active.discard(attempt)

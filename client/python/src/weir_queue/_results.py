@@ -17,6 +17,8 @@ from ._settlements import Settlement, Settlements
 
 # Refused commits share one warning, until none has been refused for this long.
 FULL_QUIET_SECONDS = 60
+# When a refused fan-out that the worker cannot keep runs again.
+FAN_OUT_DELAY_MS = 60_000
 NOTES_TOO_LARGE = re.compile(r"a job's notes are limited|a job has at most \d+ notes")
 ORDER = operator.attrgetter("commit_at", "job.fence")
 OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "returned", "UNSTARTED": "returned"}
@@ -103,8 +105,11 @@ class Results:
             return
         attempt.omits_progress = False
         if error.code == "OOM" and attempt.may_wait_for_room:
-            self.held.postpone_commit(attempt)
             self._warn_full(error)
+            if not attempt.fans_out():
+                self.held.postpone_commit(attempt)
+            elif not self.held.park(attempt):
+                attempt.conclude(failed_commit(error)._replace(delay_ms=FAN_OUT_DELAY_MS))
         else:
             output = "writes" if attempt.has_commit() else "result"
             log.warning("%s: cannot commit the %s of %r: %r", self.group.title, output, attempt.job, str(error))

@@ -5,6 +5,7 @@ use super::events::HandlerResult;
 use super::inputs;
 use super::watchdog::Watchdog;
 use crate::handler_scope::IN_HANDLER;
+use crate::worker::parking::Parking;
 use crate::worker::{BatchHandler, Config, Delivery, Handler, HandlerError, Stop};
 use crate::{Client, Error, Settle};
 use futures_util::FutureExt;
@@ -25,6 +26,8 @@ pub(super) struct Handlers {
     runtime: Handle,
     slots: usize,
     occupied_slots: usize,
+    /// The commits that keep a slot, but let another call use it.
+    lenders: Parking,
     /// When a handler last started or finished, or the runtime last responded.
     last_progress: Instant,
     watchdog: Watchdog,
@@ -38,6 +41,7 @@ impl Handlers {
         handler: Handler,
         batch_handler: Option<BatchHandler>,
         runtime: Handle,
+        lenders: Parking,
         now: Instant,
     ) -> Handlers {
         let (sender, results) = mpsc::unbounded_channel();
@@ -47,6 +51,7 @@ impl Handlers {
             runtime,
             slots: config.concurrency,
             occupied_slots: 0,
+            lenders,
             last_progress: now,
             watchdog: Watchdog::default(),
             sender,
@@ -55,7 +60,7 @@ impl Handlers {
     }
 
     pub(super) fn idle_slots(&self) -> usize {
-        self.slots.saturating_sub(self.occupied_slots)
+        (self.slots + self.lenders.count()).saturating_sub(self.occupied_slots)
     }
 
     pub(super) fn free_slot(&mut self) {

@@ -15,6 +15,7 @@ mod policy;
 mod receipts;
 mod watchdog;
 
+use super::parking::Parking;
 use super::{BatchHandler, Config, Handler, Stop, WorkDone, receipt_ops};
 use crate::{Client, Error, Policy, router::jittered};
 use context::{Context, IDS_MAX};
@@ -54,14 +55,18 @@ impl Runner {
     ) -> Runner {
         let now = Instant::now();
         let handles_batches = batch_handler.is_some();
+        let receipts = Receipts::new(client.options().custom_env);
+        let cx = Context::new(client, config, handles_batches, now);
+        // With a buffer, no commit keeps a slot.
+        let lenders = if cx.has_buffer() { Parking::default() } else { receipts.parking().clone() };
         Runner {
-            handlers: Handlers::new(&config, handler, batch_handler, handler_runtime, now),
+            handlers: Handlers::new(&cx.config, handler, batch_handler, handler_runtime, lenders, now),
             stop,
-            policy: GroupPolicy::new(&config, now),
-            entries: Entries::new(&config, now),
-            receipts: Receipts::new(client.options().custom_env),
-            next_sweep: now + config.lease / 4,
-            cx: Context::new(client, config, handles_batches, now),
+            policy: GroupPolicy::new(&cx.config, now),
+            entries: Entries::new(&cx.config, now),
+            receipts,
+            next_sweep: now + cx.config.lease / 4,
+            cx,
         }
     }
 
@@ -100,6 +105,7 @@ impl Runner {
                 Ok(()) = self.stop.changed() => {}
                 Some(handled) = self.handlers.results.recv() => self.on_handled(handled),
                 Some(event) = self.cx.requests.next() => self.on_event(event),
+                () = self.receipts.parking().slot_freed() => {}
                 () = sleep_until(wake) => {}
             }
             if self.cx.has_buffer() {
@@ -194,7 +200,7 @@ impl Runner {
             self.cx.config.concurrency
         } else {
             let held = self.entries.held_count() + self.receipts.held_count();
-            self.cx.config.prefetch.saturating_sub(held)
+            (self.cx.config.prefetch + self.receipts.parking().count()).saturating_sub(held)
         }
     }
 

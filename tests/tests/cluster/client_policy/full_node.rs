@@ -75,3 +75,30 @@ async fn a_refused_commit_is_repeated_without_its_handler_while_others_commit() 
     assert_eq!(client.xinfo_entry("s", "g", storing_id).await?.state, EntryState::Finished);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_refused_fan_out_lets_the_next_job_have_its_slot() -> Outcome {
+    for takes_ahead in [false, true] {
+        let (cluster, client) = setup(Some(attempts(1))).await;
+        let queue = client.queue("s");
+        let jobs = queue.submit_many([job("splitting"), job("freeing")]).await?;
+        let builder = client.worker("s", "g", "c").concurrency(1);
+        let mut scripted = Scripted::start(builder.take_ahead(takes_ahead)).await;
+        let splitting = scripted.expect("splitting").await;
+        fill(&cluster, &client).await?;
+
+        splitting.delivery.submit(&queue, job("left"))?;
+        splitting.delivery.submit(&queue, job("right"))?;
+        splitting.finish("split".into());
+        let freeing = scripted.expect("freeing").await;
+        assert_eq!(state(&jobs[0]).await, JobState::Running);
+        freeing.delivery.attach(client.raw("DEL").key("{s}ballast").query::<i64>())?;
+        freeing.finish("freed".into());
+        for page in ["left", "right"] {
+            scripted.expect(page).await.finish(page.into());
+        }
+        assert_eq!(jobs[0].result::<String>(PATIENCE).await?, "split");
+        assert_eq!(scripted.worker.stop().await?.failures, 0);
+    }
+    Ok(())
+}

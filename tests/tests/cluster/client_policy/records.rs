@@ -67,8 +67,7 @@ impl Scripted {
 
     /// The id is empty for a job without a record.
     pub(super) async fn expect(&mut self, id: &str) -> HandlerCall {
-        let call =
-            timeout(PATIENCE, self.calls.recv()).await.expect("a job in time").expect("the worker runs");
+        let Ok(Some(call)) = timeout(PATIENCE, self.calls.recv()).await else { panic!("{id} did not start") };
         assert_eq!(call.delivery.record_id().unwrap_or_default(), id);
         call
     }

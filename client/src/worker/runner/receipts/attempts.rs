@@ -37,7 +37,7 @@ impl Attempts {
     pub(super) fn capacity(&self, cx: &Context, idle_slots: usize, is_ahead_rejected: bool) -> Capacity {
         let unstarted = self.buffer.unstarted().len();
         let running = self.buffer.start_times().len();
-        let committing = self.leases.len().saturating_sub(unstarted + running);
+        let committing = self.leases.len().saturating_sub(unstarted + running + self.commits.parking.count());
         let may_buffer = !cx.handles_batches && !is_ahead_rejected && !self.commits.is_congested();
         let free_slots = if cx.handles_batches {
             idle_slots.saturating_sub(committing.div_ceil(cx.config.batch_size))

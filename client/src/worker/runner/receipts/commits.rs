@@ -4,6 +4,7 @@ use super::pace::BYTES_MAX;
 use crate::commands::records::{PROGRESS_NOTE, RESULT_NOTE};
 use crate::worker::Config;
 use crate::worker::delivery::Requests;
+use crate::worker::parking::Parking;
 use crate::worker::receipt_ops::{self, Commit, FullWarning};
 use crate::worker::runner::{Context, IDS_MAX, ReceiptEvent, Success};
 use crate::worker::tally::{Charge, Tally};
@@ -21,6 +22,7 @@ pub(super) struct Commits {
     /// The writes and results that a worker with a buffer has yet to settle.
     unsettled_bytes: Tally,
     full_warning: FullWarning,
+    pub(super) parking: Parking,
 }
 
 impl Commit {
@@ -58,8 +60,8 @@ impl Commits {
     pub(super) fn send_alone(&self, cx: &Context, success: Success) {
         let Success { commit, handled } = success;
         let receipt = commit.receipt;
-        let warning = self.full_warning.clone();
-        let commit = receipt_ops::commit(cx.client.clone(), cx.config.clone(), commit, warning);
+        let refusals = (self.full_warning.clone(), self.parking.clone());
+        let commit = receipt_ops::commit(cx.client.clone(), cx.config.clone(), commit, refusals);
         cx.send(async move { ReceiptEvent::Committed(receipt, Box::new(handled), commit.await) });
     }
 

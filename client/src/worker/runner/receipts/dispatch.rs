@@ -103,7 +103,10 @@ impl Dispatcher<'_> {
         let idle_slots = self.handlers.idle_slots();
         let is_rejected = self.demand.is_rejected(self.now);
         let capacity = self.attempts.capacity(self.cx, idle_slots, is_rejected);
-        capacity.free_slots > 0 && self.attempts.buffer.pinned_count() < idle_slots
+        // A parked commit gives up its slot even on its last attempt, because it may be waiting for the next job.
+        let pinned =
+            self.attempts.buffer.pinned_count().saturating_sub(self.attempts.commits.parking.count());
+        capacity.free_slots > 0 && pinned < idle_slots
     }
 
     /// Marks a job as running, and returns its follower.

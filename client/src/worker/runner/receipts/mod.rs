@@ -38,6 +38,7 @@ mod takeover;
 use super::inputs::{self, INPUTS_DELAY, Obstacle};
 use super::{Context, Entries, GroupPolicy, HandlerResult, Handlers, ReceiptEvent, Success};
 use crate::worker::Config;
+use crate::worker::parking::Parking;
 use crate::worker::receipt_ops::{self, Outcome, Settlement};
 use crate::{EntryId, Error, JobStatus, Receipt, Settled, TakenJob};
 use attempts::Attempts;
@@ -87,6 +88,10 @@ impl Receipts {
 
     pub(super) fn held_count(&self) -> usize {
         self.attempts.leases.len()
+    }
+
+    pub(super) fn parking(&self) -> &Parking {
+        &self.attempts.commits.parking
     }
 
     /// The number of results that the server has yet to confirm.
