@@ -250,7 +250,7 @@ groups:
           runbook_url: docs/runbooks.md#weirblockfiledamaged
       # Releases up to 0.1.3 charge all pinned memory.
       - alert: WeirMemoryHigh
-        expr: (weir_data_charged_bytes or weir_data_pinned_bytes) / (weir_memory_limit_bytes > 0) > scalar(weir:threshold:memory_ratio)
+        expr: (weir_data_charged_bytes - weir_ended_records_bytes or weir_data_charged_bytes or weir_data_pinned_bytes) / (weir_memory_limit_bytes > 0) > scalar(weir:threshold:memory_ratio)
         for: 5m
         labels: { severity: warning }
         annotations:

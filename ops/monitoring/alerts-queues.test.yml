@@ -288,6 +288,18 @@ tests:
         alertname: WeirPendingGone
         exp_alerts: []
 
+  # The records of ended jobs use the free memory of an idle node.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_data_pinned_bytes{instance="n1"}', values: 85x10 }
+      - { series: 'weir_data_charged_bytes{instance="n1"}', values: 85x10 }
+      - { series: 'weir_ended_records_bytes{instance="n1"}', values: 60x10 }
+      - { series: 'weir_memory_limit_bytes{instance="n1"}', values: 100x10 }
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: WeirMemoryHigh
+        exp_alerts: []
+
   # The reserve covers the bookkeeping. Other data fills the node from minute 10 to 19.
   - interval: 1m
     input_series:

@@ -149,6 +149,8 @@ bugs! {
     NameOutlivesJob, "name-outlives-job", "The unique name of an ended job stays taken, and points to the next record";
     ReleaseEarly, "release-early", "A dependent job waits only for its first input";
     ReleaseTwice, "release-twice", "The repeated submission of a dependent job appends another entry";
+    StoredJobsStayHeld, "stored-jobs-stay-held", "The leader never releases a held job whose fields have left its record";
+    CancelSkipsDropped, "cancel-skips-dropped", "XCANCEL leaves the entry of a job that its group has skipped";
     EarlyCommit, "early-commit", "A job of a run commits although its predecessor is still pending";
     ReturnSpendsAttempt, "return-spends-attempt", "A job that is returned with UNSTARTED has used an attempt";
     AheadTakesAnything, "ahead-takes-anything", "XTAKE AHEAD also takes suspects and last attempts";

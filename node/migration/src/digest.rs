@@ -288,6 +288,13 @@ impl Hasher {
             Change::Ledger(true) => {}
             Change::Flow { group, record } => self.add_flow(group, record)?,
             Change::Jobs { group, rows } => rows.iter().try_for_each(|row| self.add_job_row(group, row))?,
+            Change::DetailBlock(block) => {
+                for (id, fields) in block.entries().ok_or(InvalidChange::MalformedBlock)? {
+                    let strings =
+                        std::iter::once(&b"DETAIL"[..]).chain(fields.iter().map(|field| &field[..]));
+                    self.put(Aspect::Value, strings, &[id.seq]);
+                }
+            }
             Change::Records(rows) => {
                 for row in rows {
                     let value = row.value.as_deref().ok_or(InvalidChange::Removal)?;

@@ -175,6 +175,7 @@ fn kind_of(change: &Change) -> Option<&'static str> {
         Change::Flow { .. } => "ordering keys",
         Change::Jobs { .. } => "receipts",
         Change::Records(rows) if rows.iter().any(|row| row.number > 0) => "job records",
+        Change::DetailBlock(_) => "stored job details",
         Change::Finished(_) => "finished ranges",
         _ => return None,
     })

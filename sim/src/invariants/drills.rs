@@ -15,6 +15,7 @@ pub(crate) const RETURNS_SKIP_BACKOFF: &str = "returns_skip_backoff";
 pub(crate) const RATES_ARE_REFUNDED: &str = "rates_are_refunded";
 pub(crate) const NEW_JOBS_GET_TURNS: &str = "new_jobs_get_turns";
 pub(crate) const JOINT_RETRIES_ARE_FREE: &str = "joint_retries_are_free";
+pub(crate) const RECORDS_OUTLAST_RERUNS: &str = "records_outlast_reruns";
 pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
 pub(crate) const ESTIMATES_ARE_KEPT: &str = "estimates_are_kept";
@@ -82,6 +83,9 @@ pub(crate) const ALTERNATE: Kind = Kind { invariant: NEW_JOBS_GET_TURNS, steps: 
 /// Likewise.
 pub(crate) const JOINT: Kind =
     Kind { invariant: JOINT_RETRIES_ARE_FREE, steps: fail_together, rounds_max: 1 };
+
+/// Likewise.
+pub(crate) const RERUN: Kind = Kind { invariant: RECORDS_OUTLAST_RERUNS, steps: rerun_job, rounds_max: 1 };
 
 /// Whether `reply` is as `expected`. After a leading `... `, the expected values may be anywhere in the reply.
 pub(crate) fn matches(expected: &str, reply: &str) -> bool {
@@ -234,6 +238,34 @@ fn fail_together(rng: &mut StdRng) -> Vec<Step> {
         Read("XINFO POLICY KEY g", "... waiting 1 exhausted 1"),
     ]);
     steps
+}
+
+fn rerun_job(rng: &mut StdRng) -> Vec<Step> {
+    const REQUIRE_LEVEL_10: &str = "return redis.call('XTAKE', KEYS[1], 'g', 'c', 'RETRIES', 'ALTERNATE')";
+    const FINISH_AND_DIE: &str = "local function take() return redis.call('XTAKE', KEYS[1], 'g', 'c')[1][4] end \
+        redis.call('XSETTLE', KEYS[1], 'g', 'DONE', 'NOTE', 'result', string.rep('x', 70000), 'RECEIPTS', 1, take()) \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'FATAL', 'RECEIPTS', 1, take())";
+    const RESULT_LENGTH: &str = "local job = redis.call('XJOB', KEYS[1], 'NOTES', 'IDS', 1, 'page')[1] \
+        return #(job[#job][2] or '')";
+    let replay = vec![
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 DEADLETTER KEY:dead", "OK"),
+        Write("XCFGSET KEY JOBS-BYTES 1", "OK"),
+        Write("XSUBMIT KEY g page FIELDS 1 f a; XSUBMIT KEY g bind AFTER 1 page FIELDS 1 f b", "bind added"),
+        Script(FINISH_AND_DIE, "ok"),
+        Await("XJOB KEY IDS 1 bind", "... state dead"),
+        Script(RESULT_LENGTH, "70000"),
+    ];
+    let rewind = vec![
+        Write("XSUBMIT KEY g job FIELDS 1 f a; XGROUP SETID KEY g $", "OK"),
+        Write("XCANCEL KEY IDS 1 job", "dropped"),
+        Write("XGROUP SETID KEY g 0; XREADGROUP GROUP g c STREAMS KEY >", "nil"),
+    ];
+    let start = vec![
+        Write("XGROUP CREATE KEY g 0 MKSTREAM", "OK"),
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000", "OK"),
+        Script(REQUIRE_LEVEL_10, "nil"),
+    ];
+    [start, if rng.random_bool(0.5) { replay } else { rewind }].concat()
 }
 
 fn replace_timer(rng: &mut StdRng) -> Vec<Step> {

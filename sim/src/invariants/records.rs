@@ -38,6 +38,8 @@ pub(crate) struct Submission {
     pub(crate) key: Option<u8>,
     /// Whether the group's filter rejects it.
     pub(crate) is_filtered: bool,
+    /// The length by which its fields and notes are padded, so that they can move to disk.
+    pub(crate) padding_bytes: usize,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

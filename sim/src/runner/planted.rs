@@ -91,6 +91,7 @@ impl Bug {
             | ServerBug::NoRefund
             | ServerBug::NoAlternation
             | ServerBug::NoJointRetries
+            | ServerBug::CancelSkipsDropped
             | ServerBug::IgnoreReplace
             | ServerBug::MergeNothing
             | ServerBug::TrimWholeBlocks
@@ -123,6 +124,7 @@ impl Bug {
             | ServerBug::CommitAfterCancel
             | ServerBug::NameOutlivesJob
             | ServerBug::ReleaseEarly
+            | ServerBug::StoredJobsStayHeld
             | ServerBug::ReleaseTwice => Scenario::Records,
             ServerBug::FullRefusesCommits
             | ServerBug::FullRefusesDeadLetters
@@ -262,6 +264,7 @@ impl Bug {
             ServerBug::DropSkipped => &["skipped_entries_stay"],
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
             ServerBug::NoAlternation => &["new_jobs_get_turns"],
+            ServerBug::CancelSkipsDropped => &["records_outlast_reruns"],
             ServerBug::NoJointRetries => &["joint_retries_are_free"],
             ServerBug::NoRefund => &["rates_are_refunded"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
@@ -294,7 +297,7 @@ impl Bug {
             ServerBug::EarlyCommit => &["effects_keep_order"],
             ServerBug::ReturnSpendsAttempt => &["returns_spend_no_attempt"],
             ServerBug::AheadTakesAnything => &["buffers_are_safe"],
-            ServerBug::DeletedJobIsDone => &["records_end_once"],
+            ServerBug::DeletedJobIsDone | ServerBug::StoredJobsStayHeld => &["records_end_once"],
             ServerBug::CommitAfterCancel => &["cancellations_are_final"],
             ServerBug::NameOutlivesJob => &["names_follow_their_jobs"],
             ServerBug::ReleaseEarly | ServerBug::ReleaseTwice => &["held_jobs_are_released_once"],

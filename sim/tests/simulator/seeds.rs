@@ -449,6 +449,7 @@ mod system {
             "no-refund",
             "no-alternation",
             "no-joint-retries",
+            "cancel-skips-dropped",
             "ignore-replace",
             "pause-all-databases",
         ] {
@@ -503,6 +504,7 @@ mod system {
             "name-outlives-job",
             "release-early",
             "release-twice",
+            "stored-jobs-stay-held",
         ] {
             catches(bug);
         }

@@ -129,7 +129,7 @@ impl Stream {
                     }
                 }
             }
-            Change::Records(_) => _ = self.job_losses.insert(Loss::JobRecords),
+            Change::Records(_) | Change::DetailBlock(_) => _ = self.job_losses.insert(Loss::JobRecords),
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
                 let next = self.producers.len();

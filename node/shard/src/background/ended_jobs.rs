@@ -1,4 +1,4 @@
-//! Shrinks the ended job records of a shard while one of its replicas lacks memory or disk space.
+//! Offloads and shrinks the job records of a shard while one of its replicas lacks memory or disk space.
 
 use crate::request::{Answer, Submission, submit};
 use crate::state::Core;
@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tokio::sync::mpsc::WeakUnboundedSender;
 use weir_env::in_place;
 use weir_env::time::{Instant, timeout_at};
-use weir_stream::{Command, Reply};
+use weir_stream::{Command, Key, Machine, Reply};
 
 /// With more streams, choosing among them may take milliseconds.
 const REVIEWED_INLINE_MAX: u64 = 4096;
@@ -31,15 +31,22 @@ pub(super) async fn shrink(core: &Core, writes: &WeakUnboundedSender<Submission>
 
 fn due_commands(core: &Core) -> Vec<Command> {
     let Some(budget) = core.budget().filter(|_| core.serving()) else { return Vec::new() };
-    // Records are part of each snapshot, so a full disk has no room for optional ones.
-    let budget = if core.node.space_low() { budget.capped(0, u64::MAX) } else { budget };
-    if !budget.is_short_for_records(&core.lock().machine) {
+    let is_disk_full = core.node.space_low();
+    let has_work = |machine: &Machine| {
+        budget.is_short_for_records(machine) || is_disk_full && machine.bookkeeping().ended_bytes > 0
+    };
+    if !has_work(&core.lock().machine) {
         return Vec::new();
     }
     let now_ms = core.now_ms();
     let machine = core.lock().machine.clone();
     let is_large = machine.stats().streams > REVIEWED_INLINE_MAX;
-    let review =
-        move || budget.shrink_records(&machine, now_ms, &|slot, key| !core.holds.stops_stream(slot, key));
+    let review = move || {
+        let accepts = |slot, key: &Key| !core.holds.stops_stream(slot, key);
+        let for_disk = is_disk_full.then(|| budget.shrink_records_for_disk(&machine, now_ms, &accepts));
+        for_disk
+            .filter(|all| !all.is_empty())
+            .unwrap_or_else(|| budget.shrink_records(&machine, now_ms, &accepts))
+    };
     if is_large { in_place(review) } else { review() }
 }

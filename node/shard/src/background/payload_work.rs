@@ -82,6 +82,23 @@ impl From<IndexShortage> for WorkError {
     }
 }
 
+/// A user's name for a log line.
+pub(super) fn shown(name: &[u8]) -> String {
+    name[..name.len().min(NAME_SHOWN_MAX)].escape_ascii().to_string()
+}
+
+/// Reads the cold entries of `reply`. Returns `None` if they are unreadable.
+pub(super) async fn filled(reply: Reply) -> Option<Reply> {
+    let answer = match payloads::complete(Answer::Reply { reply, index: 0 }) {
+        Ok(answer) => answer,
+        Err(from_disk) => from_disk.await.ok()?,
+    };
+    match answer {
+        Answer::Reply { reply, .. } if !matches!(reply, Reply::Error(_)) => Some(reply),
+        _ => None,
+    }
+}
+
 /// The recent failures of one task.
 #[derive(Default)]
 struct Failures {
@@ -291,14 +308,8 @@ impl PayloadWork {
         proposal: Proposal,
         reply: Reply,
     ) -> Result<(), WorkError> {
-        let read = match payloads::complete(Answer::Reply { reply, index: 0 }) {
-            Ok(answer) => Some(answer),
-            Err(from_disk) => from_disk.await.ok(),
-        };
-        let commands = match read {
-            Some(Answer::Reply { reply: Reply::Entries(entries), .. }) => proposal(&entries),
-            _ => return Err(WorkError::Unreadable),
-        };
+        let Some(Reply::Entries(entries)) = filled(reply).await else { return Err(WorkError::Unreadable) };
+        let commands = proposal(&entries);
         join_all(commands.into_iter().map(|command| Self::log(core, writes, command)))
             .await
             .into_iter()
@@ -327,7 +338,6 @@ impl PayloadWork {
     }
 
     fn warn(self, (database, key, group): &Source, cause: &WorkError) {
-        let shown = |name: &[u8]| name[..name.len().min(NAME_SHOWN_MAX)].escape_ascii().to_string();
         let (stream, group, cause) = (shown(key), shown(group), cause.to_string());
         let message = match self {
             Self::DeadLetters => "cannot move entries to the dead-letter stream; they stay pending",

@@ -72,6 +72,12 @@ impl Shards {
         self.1.node_memory().charged_bytes(maxmemory, self.1.reserve_bytes())
     }
 
+    /// The memory of the records of ended jobs that no unfinished job needs.
+    #[doc(hidden)]
+    pub fn ended_record_bytes(&self) -> u64 {
+        self.all().iter().map(|shard| shard.machine(|machine| machine.bookkeeping().ended_bytes)).sum()
+    }
+
     /// Describes this node's memory to its peers.
     #[doc(hidden)]
     pub fn memory_report(&self) -> MemoryReport {

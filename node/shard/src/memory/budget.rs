@@ -22,6 +22,7 @@ pub(crate) struct NodeBookkeeping {
     promised_bytes: AtomicU64,
     ended_bytes: AtomicU64,
     result_bytes: AtomicU64,
+    offloadable_bytes: AtomicU64,
     groups: AtomicU64,
     /// See [`Budget::concurrent_groups`].
     concurrent_groups: AtomicU64,
@@ -73,6 +74,7 @@ struct Usage {
     promised_bytes: u64,
     ended_bytes: u64,
     result_bytes: u64,
+    offloadable_bytes: u64,
     groups: u64,
     rules: Rules,
 }
@@ -85,7 +87,14 @@ impl ReplicaBookkeeping {
     /// Records the replica's bookkeeping, the number of its groups, and its rules.
     pub(crate) fn observe(&self, all: Bookkeeping, groups: u64, rules: Rules) {
         let Bookkeeping {
-            bytes, index_bytes, replayed_bytes, promised_bytes, ended_bytes, result_bytes, ..
+            bytes,
+            index_bytes,
+            replayed_bytes,
+            promised_bytes,
+            ended_bytes,
+            result_bytes,
+            offloadable_bytes,
+            ..
         } = all;
         let (mut own, after) = (
             self.own.lock(),
@@ -96,6 +105,7 @@ impl ReplicaBookkeeping {
                 promised_bytes,
                 ended_bytes,
                 result_bytes,
+                offloadable_bytes,
                 groups,
                 rules,
             },
@@ -116,6 +126,7 @@ impl ReplicaBookkeeping {
         replace(&self.node.promised_bytes, own.promised_bytes, promised_bytes);
         replace(&self.node.ended_bytes, own.ended_bytes, ended_bytes);
         replace(&self.node.result_bytes, own.result_bytes, result_bytes);
+        replace(&self.node.offloadable_bytes, own.offloadable_bytes, offloadable_bytes);
         replace(&self.node.groups, own.groups, groups);
         replace(&self.node.concurrent_groups, concurrent(*own), concurrent(after));
         *own = after;
@@ -123,7 +134,7 @@ impl ReplicaBookkeeping {
 
     /// Records the replica's memory, for [`ReplicaBookkeeping::grown`].
     pub(crate) fn observe_growth(&self, bytes: u64) {
-        if self.node.ended_bytes.load(Relaxed) > 0
+        if self.node.ended_bytes.load(Relaxed) + self.node.offloadable_bytes.load(Relaxed) > 0
             && bytes >= self.low_bytes.fetch_min(bytes, Relaxed) + GROWTH_STEP_BYTES
         {
             self.low_bytes.store(bytes, Relaxed);
@@ -131,7 +142,7 @@ impl ReplicaBookkeeping {
         }
     }
 
-    /// Waits until any replica has grown, on a node that has ended job records.
+    /// Waits until any replica has grown, on a node whose job records could give up memory.
     pub(crate) async fn grown(&self) {
         self.node.grown.notified().await;
     }
@@ -155,6 +166,7 @@ impl ReplicaBookkeeping {
             reserve_bytes,
             bookkeeping_cap: i64::MAX,
             pool_cap: u64::MAX,
+            left_on_followers: u64::MAX,
             index_bytes_elsewhere: node.index_bytes.load(Relaxed).saturating_sub(own.index_bytes),
             replayed_elsewhere: node.replayed_bytes.load(Relaxed).saturating_sub(own.replayed_bytes),
             promised_elsewhere: node.promised_bytes.load(Relaxed).saturating_sub(own.promised_bytes),

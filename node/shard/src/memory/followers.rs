@@ -151,10 +151,12 @@ impl FollowerLimit {
     /// Lowers the bookkeeping in the budget of this node, which holds `data_bytes` apart from its bookkeeping.
     pub(crate) fn fit(&self, budget: Budget, data_bytes: u64) -> Budget {
         let data_bytes = data_bytes.saturating_add_signed(self.extra_data_bytes);
-        let bookkeeping_cap = Budget::bookkeeping_max_for(self.maxmemory, data_bytes)
-            .saturating_sub(self.extra_bookkeeping_bytes);
-        Budget { groups: budget.groups.max(self.groups), ..budget }
-            .capped(bookkeeping_cap, Budget::pool_for(self.reserve_bytes))
+        let left_bytes = Budget::bookkeeping_max_for(self.maxmemory, data_bytes);
+        let left_on_followers = budget.left_on_followers.min(left_bytes.unsigned_abs());
+        Budget { groups: budget.groups.max(self.groups), left_on_followers, ..budget }.capped(
+            left_bytes.saturating_sub(self.extra_bookkeeping_bytes),
+            Budget::pool_for(self.reserve_bytes),
+        )
     }
 }
 

@@ -99,6 +99,12 @@ pub(crate) fn keeps_expired_records() -> bool {
     planted(Bug::KeepExpiredRecords)
 }
 
+/// Whether the leader ignores the held jobs that wait for it.
+#[inline]
+pub(crate) fn keeps_stored_jobs_held() -> bool {
+    planted(Bug::StoredJobsStayHeld)
+}
+
 /// Whether a standby's reads use the time of the last round instead of the primary's current time.
 #[inline]
 pub(crate) fn standby_shows_expired_keys() -> bool {

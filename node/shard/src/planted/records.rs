@@ -8,12 +8,13 @@ use weir_stream::delivery::{
 };
 use weir_stream::{AddId, Command, Key, Machine, Op, Query, Reply, Stamp, Xadd};
 
-pub(super) const BUGS: [Bug; 5] = [
+pub(super) const BUGS: [Bug; 6] = [
     Bug::DeletedJobIsDone,
     Bug::CommitAfterCancel,
     Bug::NameOutlivesJob,
     Bug::ReleaseEarly,
     Bug::ReleaseTwice,
+    Bug::CancelSkipsDropped,
 ];
 
 /// No query returns a job's unique name, so the bug that needs it keeps it in this note.
@@ -41,12 +42,18 @@ pub(super) fn alter(machine: &mut Machine, stamp: Stamp, command: &mut Command) 
             let is_cancelling = state_of(machine, settle).is_some_and(|state| state == "cancelling");
             settle.guard &= !is_cancelling;
         }
-        Command::Delivery(delivery) => {
-            if let DeliveryCommand::Records { key, command: RecordCommand::Submit(submit) } = &mut **delivery
-            {
+        Command::Delivery(delivery) => match &mut **delivery {
+            DeliveryCommand::Records { key, command: RecordCommand::Submit(submit) } => {
                 alter_submission(machine, stamp, key, submit);
             }
-        }
+            DeliveryCommand::Records { key, command: RecordCommand::Cancel(ids) }
+                if planted(Bug::CancelSkipsDropped) =>
+            {
+                let state = |id: &Bytes| text(field(record(machine, key, id.clone())?, "state")?);
+                ids.retain(|id| state(id).is_none_or(|state| state != "dropped"));
+            }
+            _ => {}
+        },
         _ => {}
     }
 }

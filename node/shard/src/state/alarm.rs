@@ -9,12 +9,13 @@ use weir_stream::Machine;
 /// The longest sleep, which bounds the effect of a clock step.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// The alarms of the leader's tasks in `background/sweeper.rs` and `background/payload_work.rs`.
+/// The alarms of the leader's tasks in `background/`.
 #[derive(Default)]
 pub(crate) struct Alarms {
     pub(crate) sweep: Alarm,
     pub(crate) dead_letters: Alarm,
     pub(crate) admission: Alarm,
+    pub(crate) release: Alarm,
 }
 
 impl Alarms {
@@ -23,6 +24,7 @@ impl Alarms {
         self.sweep.ring_if_earlier(|| machine.next_sweep_ms());
         self.dead_letters.ring_if_earlier(|| machine.has_letters().then_some(0));
         self.admission.ring_if_earlier(|| machine.needs_admission().then_some(0));
+        self.release.ring_if_earlier(|| machine.next_release_ms());
     }
 
     /// Wakes all tasks. A replica that has just become the leader may have inherited work.
@@ -30,6 +32,7 @@ impl Alarms {
         self.sweep.ring();
         self.dead_letters.ring();
         self.admission.ring();
+        self.release.ring();
     }
 }
 

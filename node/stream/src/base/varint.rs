@@ -81,6 +81,11 @@ pub(crate) fn try_take_str<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(s)
 }
 
+/// The strings that consecutive calls of [`put_str`] have written. It ends at a malformed one.
+pub(crate) fn strings(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
+    core::iter::from_fn(move || try_take_str(&mut packed))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

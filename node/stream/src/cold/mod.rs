@@ -19,7 +19,7 @@ pub use offload::{Packed, Run, Store, Stretch};
 pub use replicas::BlockName;
 
 pub(crate) use extent::BLOCKS_MAX;
-pub(crate) use offload::{Place, pack};
+pub(crate) use offload::{Place, StoreKind, pack};
 pub(crate) use outline::{Mark, Outline};
 pub(crate) use piece::{BlockRef, Found, Piece, PieceRef};
 pub(crate) use replicas::stored_bytes;

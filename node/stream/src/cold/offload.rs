@@ -10,7 +10,20 @@ use bytes::Bytes;
 use core::ops::{Range, RangeInclusive};
 use weir_types::{Database, EntryId};
 
-/// Identifies a stream among the served, frozen and staged keys.
+/// The sets of blocks that a stream can have.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) enum StoreKind {
+    #[default]
+    Entries,
+    /// The large values of its job records.
+    Details,
+}
+
+impl StoreKind {
+    pub(crate) const ALL: [StoreKind; 2] = [StoreKind::Entries, StoreKind::Details];
+}
+
+/// Identifies a stream's store among the served, frozen and staged keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
     /// Which set of keys holds the stream: 0 for the served keys, and higher numbers for the slices of
@@ -18,6 +31,7 @@ pub(crate) struct Place {
     pub(crate) section: usize,
     pub(crate) database: Database,
     pub(crate) key: Key,
+    pub(crate) kind: StoreKind,
 }
 
 /// A range of consecutive pieces of one stream that are to be rewritten. It only names the pieces, so it does

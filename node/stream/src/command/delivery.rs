@@ -213,7 +213,8 @@ impl DeliveryCommand {
             Self::SetOptions { options, .. } => {
                 options.iter().map(PolicyOption::format).fold(Format::Level9, Format::max)
             }
-            Self::SetQuota { .. } | Self::Deferral { .. } | Self::Records { .. } => Format::Level9,
+            Self::SetQuota { .. } | Self::Deferral { .. } => Format::Level9,
+            Self::Records { command, .. } => command.format(),
         }
     }
 
@@ -278,7 +279,10 @@ impl DeliveryCommand {
                 | Self::Admit { .. }
                 | Self::Index { .. }
                 | Self::Deferral { .. }
-                | Self::Records { command: RecordCommand::Shrink(_), .. }
+                | Self::Records {
+                    command: RecordCommand::Shrink(_) | RecordCommand::Save(_) | RecordCommand::Release(_),
+                    ..
+                }
         )
     }
 

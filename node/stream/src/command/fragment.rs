@@ -24,7 +24,7 @@ pub struct Fragment {
 
 /// One step in building or updating a key. The key is valid after every step.
 ///
-/// A whole stream is `Create`, its blocks in ascending order, `Stream`, `Deduplication` and `Remember` if it has any,
+/// A whole stream is `Create`, its blocks in ascending order, any `DetailBlock`s, `Stream`, `Deduplication` and `Remember` if it has any,
 /// then for each group `Group`, `Consumers`, `Pending`, `Policy`, `TimedOut` and `Flow`, and last `RetainUnacked`,
 /// `Timers`, `Series`, `Ledger`, `Finished`, `Skipped` and `Records`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -112,6 +112,10 @@ pub enum Change {
     Jobs { group: Bytes, rows: Vec<JobRow> },
     /// Sets or removes job records. Needs format level 9.
     Records(Vec<RecordRow>),
+    /// Like `Block`, for the detail store of the job records. This and the next variant need format level 10.
+    DetailBlock(EntryBlock),
+    /// Like `RemoveBlocks`, for that store.
+    RemoveDetailBlocks(Vec<EntryId>),
 }
 
 /// What every key has besides its value.
@@ -368,7 +372,10 @@ impl Fragment {
         let is_payload = |row: &JobRow| matches!(row, JobRow::Payload(_, Some(_)));
         self.changes.iter().any(|change| {
             matches!(change, Create(..) | Pages { .. } | Fields(_) | Members(_) | Scores(_) | Elements(_))
-                || matches!(change, ListRun(_) | Block(_) | ExtendBlock(_) | Timers(_))
+                || matches!(
+                    change,
+                    ListRun(_) | Block(_) | ExtendBlock(_) | Timers(_) | Change::DetailBlock(_)
+                )
                 || matches!(change, Change::Jobs { rows, .. } if rows.iter().any(is_payload))
                 || matches!(change, Change::Records(rows) if rows.iter().any(RecordRow::is_job))
         })
@@ -398,7 +405,8 @@ impl Change {
             Change::Flow { record, .. } => record.format(),
             Change::Jobs { rows, .. } => rows.iter().map(JobRow::format).fold(Format::Level8, Format::max),
             Change::Series(series) if series.iter().any(is_tracked) => Format::Level9,
-            Change::Records(_) => Format::Level9,
+            Change::Records(rows) => rows.iter().map(RecordRow::format).fold(Format::Level9, Format::max),
+            Change::DetailBlock(_) | Change::RemoveDetailBlocks(_) => Format::Level10,
             _ => Format::First,
         }
     }
@@ -424,6 +432,11 @@ impl Change {
         !rows.is_empty()
     }
 
+    /// The block that it adds to either store of a stream.
+    pub(crate) fn block(&self) -> Option<&EntryBlock> {
+        if let Change::Block(block) | Change::DetailBlock(block) = self { Some(block) } else { None }
+    }
+
     /// See [`Fragment::weight`].
     pub fn weight(&self) -> usize {
         self.measure(ELEMENT_WEIGHT)
@@ -438,6 +451,7 @@ impl Change {
             Change::Create(_, Initial::String(bytes))
             | Change::ListRun(ListRun { bytes, .. })
             | Change::Block(EntryBlock { bytes, .. })
+            | Change::DetailBlock(EntryBlock { bytes, .. })
             | Change::ExtendBlock(EntryBlock { bytes, .. })
             | Change::Group { name: bytes, .. }
             | Change::RemoveGroup(bytes) => (0, bytes.len()),
@@ -472,7 +486,7 @@ impl Change {
             }
             Change::Scores(scores) => sum(scores, |(member, _)| member.len() + each),
             Change::RemoveListRuns(positions) => sum(positions, |_| 0),
-            Change::RemoveBlocks(ids) => sum(ids, |_| 0),
+            Change::RemoveBlocks(ids) | Change::RemoveDetailBlocks(ids) => sum(ids, |_| 0),
             Change::Remember { records, .. } => sum(records, |record| record.iid.len()),
             Change::Forget { iids: items, .. } | Change::RemoveConsumers { names: items, .. } => {
                 sum(items, Bytes::len)

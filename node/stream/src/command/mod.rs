@@ -82,7 +82,7 @@ pub use query::Query;
 pub use quota::Quota;
 pub use records::{
     JOB_IDS_MAX, JOB_NAME_BYTES_MAX, JobList, JobRelation, NOTE_BYTES_MAX, NOTES_MAX, Note, RecordCommand,
-    RecordQuery, RecordRow, StreamConfig, Xsubmit,
+    RecordQuery, RecordRow, ReleasedJob, Saving, StreamConfig, Xsubmit,
 };
 pub use repack::Repack;
 pub(crate) use repack::{RepackMark, RepackedRun};

@@ -1,6 +1,6 @@
-//! The commands and queries for job records. The order of variants and fields is part of format level 9.
+//! The commands and queries for job records. The order of variants and fields is part of format levels 9 and 10.
 
-use super::ExpireWhen;
+use super::{ExpireWhen, Format};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,9 +26,36 @@ pub enum RecordCommand {
     Cancel(Vec<Bytes>),
     /// XCFGSET with JOBS-DURATION or JOBS-BYTES.
     Configure(StreamConfig),
-    /// Proposed by a leader that lacks memory: removes some ended records whose IDs are no longer promised, and
+    /// Proposed by a leader that lacks memory at format level 9: removes some ended records whose IDs are no longer promised, and
     /// frees about this many bytes of the notes, errors and inputs of others. Replies with the bytes freed.
     Shrink(u64),
+    /// Replaces `Shrink` from format level 10 on. Replies with the bytes freed.
+    Save(Saving),
+    /// Proposed by the leader from format level 10 on: appends the held jobs that wait for it.
+    Release(Vec<ReleasedJob>),
+}
+
+/// How a leader that lacks memory or disk space frees some in the records of a stream, from the least loss to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Saving {
+    /// Lets all large notes, errors and held fields leave memory.
+    Offload,
+    /// Drops about this many bytes of the notes, errors and inputs of ended jobs, oldest first.
+    DropDetails(u64),
+    /// Removes some ended records whose IDs are no longer promised.
+    Forget {
+        /// Whether that includes those on which a replay depends.
+        ends_reruns: bool,
+    },
+}
+
+/// A held job that is due.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleasedJob {
+    /// The number of its record.
+    pub number: u64,
+    /// Its names and values, each preceded by its length, unless the record has them.
+    pub fields: Option<Bytes>,
 }
 
 /// The arguments of XSUBMIT.
@@ -113,6 +140,13 @@ pub struct RecordRow {
 }
 
 impl RecordCommand {
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            Self::Submit(_) | Self::Cancel(_) | Self::Configure(_) | Self::Shrink(_) => Format::Level9,
+            Self::Save(_) | Self::Release(_) => Format::Level10,
+        }
+    }
+
     /// The approximate size of its arguments.
     pub(super) fn weight(&self) -> usize {
         let all = |strings: &[Bytes]| strings.iter().map(|string| string.len() + 8).sum::<usize>();
@@ -126,7 +160,10 @@ impl RecordCommand {
                 job.group.len() + job.id.len() + relation + notes_weight(&job.notes) + all(&job.fields)
             }
             Self::Cancel(ids) => all(ids),
-            Self::Configure(_) | Self::Shrink(_) => 0,
+            Self::Release(jobs) => {
+                jobs.iter().map(|job| 16 + job.fields.as_ref().map_or(0, Bytes::len)).sum()
+            }
+            Self::Configure(_) | Self::Shrink(_) | Self::Save(_) => 0,
         }
     }
 }
@@ -137,6 +174,14 @@ pub(super) fn notes_weight(notes: &[Note]) -> usize {
 }
 
 impl RecordRow {
+    /// The first byte of a record that needs format level 10. No older record starts with it.
+    pub(crate) const LEVEL_10: u8 = 127;
+
+    pub(crate) fn format(&self) -> Format {
+        let first = self.value.as_ref().and_then(|value| value.first());
+        if self.is_job() && first == Some(&RecordRow::LEVEL_10) { Format::Level10 } else { Format::Level9 }
+    }
+
     /// The size of its value.
     pub fn bytes(&self) -> usize {
         self.value.as_ref().map_or(0, Bytes::len)

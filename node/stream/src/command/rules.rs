@@ -151,6 +151,12 @@ pub enum Rule {
     QuotaAllowsRuns,
     /// A submission with UNIQUE waits behind a running job that has expired. Before, it merged into that job.
     UniqueSkipsExpired,
+    /// The large notes, errors and held fields of job records move to a store that can leave memory. Before, they stayed
+    /// in their records.
+    DetailsOnDisk,
+    /// A dead job pins its inputs, and the entry of a dropped job can still be cancelled and expire. Before, those inputs
+    /// could shrink, and a rewind of the group could run the dropped job regardless.
+    RecordsOutlastReruns,
 }
 
 impl Rule {
@@ -201,6 +207,8 @@ impl Rule {
             | Rule::RetryOptions
             | Rule::ParkedInOrder
             | Rule::QuotaAllowsRuns
+            | Rule::DetailsOnDisk
+            | Rule::RecordsOutlastReruns
             | Rule::UniqueSkipsExpired => Rules::Level10,
         }
     }

@@ -9,6 +9,7 @@ mod deferral;
 mod flow;
 mod policy;
 mod records;
+mod release;
 mod replay;
 mod rules;
 mod sweep;
@@ -30,7 +31,7 @@ pub use crate::command::{
 #[doc(hidden)]
 pub use crate::command::{
     JOB_IDS_MAX, JOB_NAME_BYTES_MAX, JobList, JobRelation, NOTE_BYTES_MAX, NOTES_MAX, Note, RecordCommand,
-    RecordQuery, RecordRow, StreamConfig, Xsubmit,
+    RecordQuery, RecordRow, ReleasedJob, Saving, StreamConfig, Xsubmit,
 };
 #[doc(hidden)]
 pub use crate::leader::{IndexAllowance, IndexForecast, IndexShortage};
@@ -38,6 +39,8 @@ pub use crate::stream::{FlowStats, PolicyStats, RecordStats, SelectionStats};
 pub use admission::{AdmissionPace, DueAdmission};
 pub use dead_letter::DueLetters;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
+#[doc(hidden)]
+pub use release::DueRelease;
 pub use sweep::DueSweep;
 
 use crate::command::sets_policy;

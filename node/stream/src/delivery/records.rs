@@ -1,16 +1,16 @@
 //! XSUBMIT, XCANCEL, and the retention of job records.
 
-use crate::command::{JobRelation, Key, RecordCommand, StreamConfig, Xsubmit};
+use crate::command::{JobRelation, Key, RecordCommand, Saving, StreamConfig, Xsubmit};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::read::job_state;
 use crate::reply::{Refusal, Reply, bulk, int};
-use crate::stream::{Part, Stream, Work, merged_notes};
+use crate::stream::{JobRecord, Part, Stream, Work, merged_notes};
 use crate::values::Value;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
-/// The most records that one [`RecordCommand::Shrink`] changes.
+/// The most records that one [`RecordCommand::Shrink`] or [`RecordCommand::Save`] changes.
 const SHRUNK_MAX: usize = 16_384;
 
 impl Machine {
@@ -24,11 +24,22 @@ impl Machine {
             RecordCommand::Submit(submit) => self.xsubmit(unit, key, submit),
             RecordCommand::Cancel(ids) => self.xcancel(unit, key, ids),
             RecordCommand::Configure(config) => self.configure_stream(unit, key, config),
-            RecordCommand::Shrink(_) if self.records_at(key).is_none() => Ok(int(0)),
+            _ if self.records_at(key).is_none() => Ok(int(0)),
             RecordCommand::Shrink(bytes) => {
                 let free = |stream: &mut Stream| stream.records_mut().free(*bytes, unit.now_ms, SHRUNK_MAX);
                 Ok(int(self.keyspace.change_stream(key, free).unwrap_or(0)))
             }
+            RecordCommand::Save(saving) => {
+                let save = |stream: &mut Stream| match *saving {
+                    Saving::Offload => stream.records_mut().offload(),
+                    Saving::DropDetails(bytes) => stream.records_mut().drop_details(bytes, SHRUNK_MAX),
+                    Saving::Forget { ends_reruns } => {
+                        stream.records_mut().forget(ends_reruns, unit.now_ms, SHRUNK_MAX)
+                    }
+                };
+                Ok(int(self.keyspace.change_stream(key, save).unwrap_or(0)))
+            }
+            RecordCommand::Release(jobs) => Ok(self.release_jobs(unit, key, jobs)),
         }
     }
 
@@ -55,10 +66,9 @@ impl Machine {
             None => _ = self.keyspace.put(key, Value::Stream(unit.new_stream()), None),
         }
         unit.event(EventClass::Stream, "xsubmit", key);
-        let rules = self.rules;
         let merged = self.change_records(unit, key, Work::Changes, |stream, pass| {
             touch(stream);
-            let target = stream.submit(submit, &inputs, &notes, rules, pass)?;
+            let target = stream.submit(submit, &inputs, &notes, pass)?;
             Some(bulk(stream.records()?.get(target)?.part(Part::Id)))
         });
         Ok(unit.reply(|| match merged.flatten() {
@@ -70,7 +80,8 @@ impl Machine {
     fn xcancel(&mut self, unit: &mut Unit, key: &Key, ids: &[Bytes]) -> Result<Reply, Refusal> {
         let records = self.keyspace.stream(key)?.and_then(Stream::records);
         let found = Vec::from_iter(ids.iter().map(|id| records?.find(id)));
-        let any_unfinished = found.iter().flatten().any(|(_, record)| record.is_held() || record.is_queued());
+        let may_run = |record: &JobRecord| record.is_held() || record.is_queued() || record.is_skipped();
+        let any_may_run = found.iter().flatten().any(|(_, record)| may_run(record));
         let numbers = Vec::from_iter(found.into_iter().map(|one| Some(one?.0)));
         let rules = self.rules;
         let states = |stream: Option<&Stream>| {
@@ -80,7 +91,7 @@ impl Machine {
                 numbers.iter().map(|one| state(*one).map_or(Reply::NilBulk, Reply::Simple)).collect(),
             )
         };
-        if !any_unfinished {
+        if !any_may_run {
             return Ok(states(self.keyspace.stream(key)?));
         }
         unit.event(EventClass::Stream, "xcancel", key);

@@ -177,7 +177,7 @@ fn stats_of(stream: &Stream, now_ms: u64, left: &mut Left) -> StreamStats {
         last_id: entries.last_id,
         pending: stream.pending,
         memory_bytes: stream.memory_bytes(),
-        disk_bytes: stream.entries.cold.bytes,
+        disk_bytes: stream.cold_bytes(),
         pending_bytes: stream.pending_bytes(),
         groups,
     }

@@ -86,7 +86,7 @@ impl<'a> StreamSummary<'a> {
 
     /// The uncompressed size of its entries on disk.
     pub fn disk_bytes(&self) -> u64 {
-        self.stream.entries.cold.bytes
+        self.stream.cold_bytes()
     }
 
     /// Its groups, by name.

@@ -22,9 +22,14 @@ pub(crate) enum Agenda {
     Policies,
     /// Entries wait for the leader to read their keys. Always due.
     Admissions,
+    /// Held jobs wait for the leader to read their fields.
+    Releases,
 }
 
-pub(crate) const AGENDAS: usize = 4;
+pub(crate) const AGENDAS: usize = 5;
+
+/// The keys of one slot on one agenda, by their due time.
+pub(super) type DueKeys = CowMap<(u64, Bytes), ()>;
 
 /// When a stream is due on each agenda.
 pub(super) fn times_of(stream: &Stream) -> [Option<u64>; AGENDAS] {
@@ -35,6 +40,7 @@ pub(super) fn times_of(stream: &Stream) -> [Option<u64>; AGENDAS] {
         stream.next_sweep_ms(),
         has_policies.then(|| if stream.has_letters() { 0 } else { u64::MAX }),
         stream.needs_admission().then_some(0),
+        stream.records().and_then(|records| records.next_release_ms()),
     ]
 }
 
@@ -54,7 +60,7 @@ impl Agendas {
         after: &[Option<u64>; AGENDAS],
     ) {
         for agenda in (0..AGENDAS).filter(|agenda| before[*agenda] != after[*agenda]) {
-            let (slots, keys) = (&mut self.0[agenda], &mut data.agendas[agenda]);
+            let (slots, keys) = (&mut self.0[agenda], &mut data.agendas.get_or_insert_default()[agenda]);
             let (first, key) = (first_ms(keys), Bytes::copy_from_slice(key));
             before[agenda].map(|at_ms| keys.remove(&(at_ms, key.clone())));
             after[agenda].map(|at_ms| keys.insert((at_ms, key), ()));
@@ -66,19 +72,19 @@ impl Agendas {
     }
 
     pub(super) fn add_slot(&mut self, slot: u16, data: &SlotData) {
-        for (slots, keys) in self.0.iter_mut().zip(&data.agendas) {
+        for (slots, keys) in self.0.iter_mut().zip(data.agendas.as_deref().into_iter().flatten()) {
             first_ms(keys).map(|at_ms| slots.insert((at_ms, slot), ()));
         }
     }
 
     pub(super) fn remove_slot(&mut self, slot: u16, data: &SlotData) {
-        for (slots, keys) in self.0.iter_mut().zip(&data.agendas) {
+        for (slots, keys) in self.0.iter_mut().zip(data.agendas.as_deref().into_iter().flatten()) {
             first_ms(keys).map(|at_ms| slots.remove(&(at_ms, slot)));
         }
     }
 }
 
-fn first_ms(keys: &CowMap<(u64, Bytes), ()>) -> Option<u64> {
+fn first_ms(keys: &DueKeys) -> Option<u64> {
     keys.first().map(|((at_ms, _), ())| *at_ms)
 }
 
@@ -92,10 +98,12 @@ impl Keyspace {
     pub(crate) fn due_on(&self, agenda: Agenda, now_ms: u64) -> impl Iterator<Item = &Bytes> {
         let slots =
             self.agendas.0[agenda as usize].iter().take_while(move |((at_ms, _), ())| *at_ms <= now_ms);
-        slots.filter_map(|((_, slot), ())| self.slots.get(*slot)).flat_map(move |data| {
-            let keys = data.agendas[agenda as usize].iter();
-            keys.take_while(move |((at_ms, _), ())| *at_ms <= now_ms).map(|((_, key), ())| key)
-        })
+        slots.filter_map(|((_, slot), ())| self.slots.get(*slot)?.agendas.as_deref()).flat_map(
+            move |agendas| {
+                let keys = agendas[agenda as usize].iter();
+                keys.take_while(move |((at_ms, _), ())| *at_ms <= now_ms).map(|((_, key), ())| key)
+            },
+        )
     }
 
     /// Frees up to `limit` expired records of the first stream in the index. Returns `None` if no stream has any.

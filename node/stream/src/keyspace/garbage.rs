@@ -123,7 +123,10 @@ impl Heap {
             Heap::Slots(slots) => slots.drop_slice(budget, |slot| {
                 push_map(slot.keys, Heap::Keys, found);
                 push_map(slot.deadlines, Heap::Deadlines, found);
-                slot.agendas.into_iter().for_each(|keys| push_map(keys, Heap::Deadlines, found));
+                slot.agendas
+                    .into_iter()
+                    .flat_map(|all| *all)
+                    .for_each(|keys| push_map(keys, Heap::Deadlines, found));
             }),
             Heap::Keys(keys) => keys.drop_slice(budget, |(item, ())| match item.into_large() {
                 Some(Value::Stream(stream)) => shed_stream(stream, found),
@@ -155,7 +158,10 @@ impl Heap {
 fn shed_stream(stream: Arc<Stream>, heaps: &mut Vec<Heap>) {
     // If a snapshot still shares the stream, it is freed when the snapshot is dropped.
     if let Some(mut stream) = Arc::into_inner(stream) {
-        heaps.extend(stream.take_records().map(|records| Heap::JobRecords(Box::new(records))));
+        if let Some((records, details)) = stream.take_records() {
+            heaps.push(Heap::JobRecords(Box::new(records)));
+            push_map(details, Heap::Blocks, heaps);
+        }
         push_map(stream.entries.sealed, Heap::Blocks, heaps);
         push_map(stream.groups, Heap::Groups, heaps);
         let timers = stream.delivery.and_then(Arc::into_inner).map(|delivery| delivery.timers);

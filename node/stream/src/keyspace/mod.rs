@@ -14,12 +14,13 @@ pub(crate) use agenda::Agenda;
 pub(crate) use databases::Databases;
 
 use crate::base::{Draw, SlotSet};
+use crate::cold::StoreKind;
 use crate::command::Key;
 use crate::containers::{CowMap, Pair, SlotMap, Start};
 use crate::reply::Refusal;
 use crate::stream::{Bookkeeping, EntryStore, Stream};
 use crate::values::{Head, Item, Stats, Typed, Value};
-use agenda::{AGENDAS, Agendas};
+use agenda::{AGENDAS, Agendas, DueKeys};
 use alloc::{borrow::Cow, boxed::Box, collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use core::convert::Infallible;
@@ -29,7 +30,7 @@ use weir_types::{Slot, key_slot};
 pub(crate) type SlotKeys = CowMap<Item, ()>;
 
 // The memory overhead of a slot that has keys, as measured by tests/estimates.rs.
-const SLOT_BYTES: u64 = 280;
+const SLOT_BYTES: u64 = 216;
 
 /// Everything about one slot, so that it moves between keyspaces in constant time.
 ///
@@ -40,8 +41,8 @@ pub(crate) struct SlotData {
     pub(crate) keys: SlotKeys,
     /// The keys that expire in whole or in part, ordered by their next expiry time.
     pub(crate) deadlines: CowMap<(u64, Bytes), ()>,
-    /// For each [`Agenda`], the keys that have such work, ordered by its due time.
-    pub(crate) agendas: [CowMap<(u64, Bytes), ()>; AGENDAS],
+    /// For each [`Agenda`], the keys that have such work, ordered by its due time. Most slots never have any.
+    pub(crate) agendas: Option<Box<[DueKeys; AGENDAS]>>,
     totals: SlotTotals,
 }
 
@@ -268,9 +269,10 @@ impl Keyspace {
     pub(crate) fn rearrange_stream<R>(
         &mut self,
         key: &[u8],
+        kind: StoreKind,
         change: impl FnOnce(&mut EntryStore) -> R,
     ) -> Option<R> {
-        self.change_item(key, |item, next| item.change_stream(next, |stream| change(&mut stream.entries)))
+        self.change_item(key, |item, next| item.change_stream(next, |stream| change(stream.store_mut(kind))))
     }
 
     /// Changes the collection at `key`, which may be left empty; `None` if there is none of this type.

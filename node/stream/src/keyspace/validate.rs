@@ -18,7 +18,9 @@ impl Keyspace {
         same("the fingerprint", self.fingerprint(), rebuilt.fingerprint())?;
         same_rows("the statistics of a slot", self.slot_stats(), rebuilt.slot_stats())?;
         same_rows("the index of deadlines", self.due(u64::MAX), rebuilt.due(u64::MAX))?;
-        for agenda in [Agenda::Records, Agenda::Sweeps, Agenda::Policies, Agenda::Admissions] {
+        for agenda in
+            [Agenda::Records, Agenda::Sweeps, Agenda::Policies, Agenda::Admissions, Agenda::Releases]
+        {
             same("the time of the next background work", self.next_ms(agenda), rebuilt.next_ms(agenda))?;
             same_rows(
                 "the index of background work",

@@ -13,13 +13,14 @@
 //!
 //! The pool and the shares are not *charged* to `maxmemory`, so they cause no OOM error.
 //!
-//! Job records count as users' data. Ended ones shrink before the pool is needed: see [`super::job_records`].
+//! Job records count as users' data. Their large values move to disk before the pool is needed: see [`super::job_records`].
 
 mod replays;
 
 use super::memory_limit::MemoryLimit;
 use crate::command::{
-    AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, RecordCommand, Rule, Rules, Stamp, Xadd,
+    AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, Key, RecordCommand, Rule, Rules,
+    SettleAction, Stamp, Xadd,
 };
 use crate::machine::Machine;
 use crate::reply::{Cause, Refusal, Reply};
@@ -33,9 +34,15 @@ const RESERVE_PARTS: u64 = 6;
 pub(super) const JOB_BYTES: u64 = 256;
 /// The most that a job record needs for the lengths of its notes and its error.
 const RESULT_LENGTH_BYTES: u64 = 4;
-/// A stream gets no new deduplication records or timers once it holds this many times the memory that is left. The
+/// What a result may add to its record apart from its value, from format level 10: a link, and a block's place.
+const RESULT_LINK_BYTES: u64 = 96;
+/// A stream gets no new deduplication records, timers or job records once it holds this many times the memory that is left. The
 /// stream that holds most is therefore refused first.
 const PROMISED_PER_BYTE_LEFT: u64 = 8;
+/// The same for a commit that submits several jobs. It is higher, so that producers do not stop the workers.
+const FAN_OUT_PER_BYTE_LEFT: u64 = 16;
+/// A stream in which no job has ended for this long may be waiting for that commit.
+const STALLED_AFTER_MS: u64 = 10_000;
 
 /// A node's memory budget, as one of its shards sees it.
 #[derive(Debug, Clone, Copy)]
@@ -49,13 +56,15 @@ pub struct Budget {
     pub bookkeeping_cap: i64,
     /// The largest pool for which they have room. It also bounds the sum of the shares.
     pub pool_cap: u64,
+    /// What users' data alone leaves of the fullest follower's memory, as [`Budget::bookkeeping_max_for`] counts it.
+    pub left_on_followers: u64,
     /// The bookkeeping of the other shards.
     pub bookkeeping_elsewhere: u64,
     /// The part of that in indexes.
     pub index_bytes_elsewhere: u64,
     /// The part of it in replayed entries.
     pub replayed_elsewhere: u64,
-    /// The deduplication records, fired tokens and IDs of ended jobs of the other shards.
+    /// The deduplication records, fired tokens and IDs of jobs of the other shards.
     pub promised_elsewhere: u64,
     /// The ended job records of the other shards.
     pub ended_elsewhere: u64,
@@ -75,6 +84,8 @@ pub(super) struct Usage {
     data_bytes: u64,
     /// The part of `data_bytes` in results that the leader can free at once.
     result_bytes: u64,
+    /// The part of the shard's data that the leader can move to disk.
+    offloadable_bytes: u64,
 }
 
 /// Why the budget refuses a write.
@@ -88,7 +99,7 @@ pub enum Shortage {
     KeyReplays,
     /// The stream holds too many deduplication records and fired tokens.
     Promises,
-    /// The stream holds too many IDs of jobs that have just ended.
+    /// The stream holds too many records of jobs that are unfinished or have just ended.
     JobIds,
 }
 
@@ -104,7 +115,7 @@ impl Shortage {
                 "OOM the group's replayed entries of this ordering key fill their share of maxmemory: repeat this when its workers have finished some"
             }
             Shortage::JobIds => {
-                "OOM this stream's deduplication ids and the ids of its ended jobs, which are kept for 100 seconds, fill its share of maxmemory: try later, or raise maxmemory"
+                "OOM this stream's deduplication ids and job records, which are kept until 100 seconds after their job has ended, fill its share of maxmemory: try later, or raise maxmemory"
             }
             Shortage::Promises => {
                 "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: try later, raise maxmemory, or lower IDMP-DURATION of the streams with most ids with XCFGSET, which forgets those ids"
@@ -211,6 +222,12 @@ impl Budget {
         self.bookkeeping_room(0, machine)
     }
 
+    /// Whether users' data alone leaves bookkeeping little more than the reserve, here or on a follower.
+    pub(super) fn lacks_room_for_bookkeeping(&self, machine: &Machine) -> bool {
+        let left_here = shared_bytes(self.memory.bytes_max).saturating_sub(self.data_bytes(machine));
+        left_here.min(self.left_on_followers) <= self.pool_size()
+    }
+
     /// The bytes that bookkeeping may still take if it uses `reserve_bytes` of the reserve.
     fn bookkeeping_room(&self, reserve_bytes: u64, machine: &Machine) -> u64 {
         let max = Budget::bookkeeping_max_for(self.memory.bytes_max, self.data_bytes(machine));
@@ -281,6 +298,7 @@ impl Budget {
             pinned_bytes: self.memory.used_bytes(machine),
             data_bytes: self.data_bytes(machine),
             result_bytes: self.result_bytes(machine),
+            offloadable_bytes: machine.bookkeeping().offloadable_bytes,
         }
     }
 
@@ -296,16 +314,7 @@ impl Budget {
             return true;
         }
         let writes = Vec::from_iter(writes);
-        let noted_jobs = writes.iter().map(|(_, write)| match write.bare() {
-            Command::XsettleNoting { settle, .. } => settle.receipts.len() as u64,
-            _ => 0,
-        });
-        let length_bytes = noted_jobs.sum::<u64>() * RESULT_LENGTH_BYTES;
-        // The leader frees older results, so a job that stores nothing else can always finish.
-        let new_results = after.result_bytes.saturating_sub(before.result_bytes);
-        let stores_only_results =
-            new_results > 0 && after.data_bytes <= before.data_bytes + new_results + length_bytes;
-        if stores_only_results && before.result_bytes <= self.part() {
+        if self.stores_only_results(before, after, &writes, machine.rules) {
             return true;
         }
         // If only bookkeeping is in the way, the queues that hold it may exchange it for data.
@@ -315,6 +324,37 @@ impl Budget {
         after.pinned_bytes <= before.pinned_bytes
             && after.data_bytes <= self.memory.bytes_max + 2 * self.part()
             && queues.any(|stream| stream.bookkeeping().bytes > self.share())
+    }
+
+    /// Whether a commit has added nothing but results, and the leader has freed the older ones. A job that stores nothing
+    /// else can therefore always finish.
+    fn stores_only_results(
+        &self,
+        before: Usage,
+        after: Usage,
+        writes: &[(Database, &Command)],
+        rules: Rules,
+    ) -> bool {
+        let has_disk = rules.has(Rule::DetailsOnDisk);
+        let (mut link_bytes, mut length_bytes) = (0, 0);
+        for (_, write) in writes {
+            if let Command::XsettleNoting { settle, .. } = write.bare() {
+                let jobs = settle.receipts.len() as u64;
+                link_bytes += if has_disk && settle.action == SettleAction::Done {
+                    jobs * RESULT_LINK_BYTES
+                } else {
+                    0
+                };
+                length_bytes += jobs * RESULT_LENGTH_BYTES;
+            }
+        }
+        let mut new_bytes = after.result_bytes.saturating_sub(before.result_bytes);
+        if has_disk && length_bytes > 0 && before.offloadable_bytes <= self.part() {
+            new_bytes = new_bytes.max(after.offloadable_bytes.saturating_sub(before.offloadable_bytes));
+        }
+        new_bytes + link_bytes > 0
+            && after.data_bytes <= before.data_bytes + new_bytes + link_bytes + length_bytes
+            && before.result_bytes <= self.part()
     }
 
     /// Whether the exhausted entries of a stream may become dead letters. A letter that goes to disk pins less than the
@@ -333,11 +373,20 @@ impl Budget {
         unapplied_bytes: u64,
     ) -> Option<Shortage> {
         let (mut shortage, mut ahead) = (None, unapplied_bytes);
+        let (mut is_commit, mut new_jobs) = (None, 0);
         command.walk(&mut |element, context| {
             let Element::Command(write) = element else { return };
-            if self.refuses_promise(context.database, write, machine) && !command.is_commit() {
-                shortage =
-                    Some(if write.submission().is_some() { Shortage::JobIds } else { Shortage::Promises });
+            if self.refuses_promise(context.database, write, machine) {
+                let submission = write.submission();
+                new_jobs += u64::from(submission.is_some());
+                // A commit that submits one job in place of its own adds nothing in the long run.
+                let fans_out = |(key, _): (&Key, _)| {
+                    new_jobs > 1 && self.refuses_fan_out(context.database, key, machine)
+                };
+                if !*is_commit.get_or_insert_with(|| command.is_commit()) || submission.is_some_and(fans_out)
+                {
+                    shortage = Some(if submission.is_some() { Shortage::JobIds } else { Shortage::Promises });
+                }
             } else if let Command::Copy { from, .. } | Command::CopyTo { from, .. } = write {
                 let copied =
                     stream_at(machine, context.database, from).map_or(0, |stream| stream.bookkeeping().bytes);
@@ -357,17 +406,30 @@ impl Budget {
         shortage
     }
 
+    /// Whether a stream's promised memory exceeds `factor` times the memory that is left.
+    fn exceeds_promises(&self, stream: &Stream, factor: u64, machine: &Machine) -> bool {
+        let total = self.promised_elsewhere + machine.bookkeeping().promised_bytes;
+        // The geometric mean makes many small streams leave room too.
+        let weight = stream.promised_bytes().isqrt() * total.isqrt();
+        total > self.memory.bytes_max / 16 && self.room(machine).is_some_and(|room| weight / factor > room)
+    }
+
+    /// Whether a commit must wait with its submissions, because other jobs of the stream are freeing memory.
+    fn refuses_fan_out(&self, database: Database, key: &[u8], machine: &Machine) -> bool {
+        let stream = stream_at(machine, database, key)
+            .filter(|stream| self.exceeds_promises(stream, FAN_OUT_PER_BYTE_LEFT, machine));
+        stream.and_then(Stream::records).is_some_and(|records| {
+            let is_recent =
+                |ended_ms: u64| machine.last_stamp_ms() < ended_ms.saturating_add(STALLED_AFTER_MS);
+            records.ended_bytes() > self.ended_share() || records.last_ending_ms().is_some_and(is_recent)
+        })
+    }
+
     /// Whether `write` would add a deduplication record, a timer or a job record to a stream that holds too many.
     fn refuses_promise(&self, database: Database, write: &Command, machine: &Machine) -> bool {
         let if_over_share = |key: &[u8]| {
-            stream_at(machine, database, key).filter(|stream| {
-                let held = stream.promised_bytes();
-                let total = self.promised_elsewhere + machine.bookkeeping().promised_bytes;
-                // The geometric mean makes many small streams leave room too.
-                let weight = held.isqrt() * total.isqrt();
-                total > self.memory.bytes_max / 16
-                    && self.room(machine).is_some_and(|room| weight / PROMISED_PER_BYTE_LEFT > room)
-            })
+            stream_at(machine, database, key)
+                .filter(|stream| self.exceeds_promises(stream, PROMISED_PER_BYTE_LEFT, machine))
         };
         let refuses_record = |key: &[u8], add: &Idempotent| {
             if_over_share(key).is_some_and(|stream| {

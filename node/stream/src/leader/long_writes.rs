@@ -127,7 +127,7 @@ impl Machine {
                     },
                     RecordCommand::Cancel(ids) => ids.len() as u64 * JOB_STEPS,
                     RecordCommand::Configure(_) => whole(),
-                    RecordCommand::Shrink(_) => 1,
+                    RecordCommand::Shrink(_) | RecordCommand::Save(_) | RecordCommand::Release(_) => 1,
                 },
                 DeliveryCommand::ClockStepped { .. } => self.stats().streams,
                 DeliveryCommand::Schedule { .. }

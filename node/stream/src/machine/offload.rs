@@ -1,7 +1,7 @@
 //! Finds and replaces blocks in all streams of a shard, for eviction, compaction and repair. See [`crate::cold`].
 
 use super::Machine;
-use crate::cold::{BlockName, Extent, Piece, Place, Run, Scanner, Store, Stretch, stored_bytes};
+use crate::cold::{BlockName, Extent, Piece, Place, Run, Scanner, Store, StoreKind, Stretch, stored_bytes};
 use crate::command::Key;
 use crate::keyspace::Databases;
 use crate::stream::{EntryStore, Stream};
@@ -25,22 +25,23 @@ impl Machine {
 
     /// All extents, including those of staged and frozen keys.
     pub fn extents(&self) -> impl Iterator<Item = &Arc<Extent>> {
-        self.streams(|stats| stats.cold_bytes > 0).flat_map(|(_, entries)| entries.extents())
+        self.stores(|stats| stats.cold_bytes > 0).flat_map(|(_, entries)| entries.extents())
     }
 
     /// Takes the next pieces of a stretch: at least one, and more up to `bytes_max`. `None` if there are none left.
     pub fn next_run(&self, stretch: &mut Stretch, bytes_max: u64) -> Option<Run> {
         let stream = self.stream_at(&stretch.place)?;
-        let pieces = stream.entries.next_run(&mut stretch.keys, bytes_max);
-        let has_indexed_group = stream.index_groups().next().is_some();
+        let pieces = stream.store(stretch.place.kind)?.next_run(&mut stretch.keys, bytes_max);
+        let has_indexed_group =
+            stretch.place.kind == StoreKind::Entries && stream.index_groups().next().is_some();
         (!pieces.is_empty()).then(|| Run { place: stretch.place.clone(), pieces, has_indexed_group })
     }
 
     /// Replaces the pieces of `run` with the extent that was packed from it. Returns `false`, and does nothing, if one
     /// of them has changed or gone since.
     pub fn adopt(&mut self, run: &Run, extent: Extent) -> bool {
-        let unchanged =
-            self.stream_at(&run.place).is_some_and(|stream| stream.entries.has_pieces(&run.pieces));
+        let store = self.stream_at(&run.place).and_then(|stream| stream.store(run.place.kind));
+        let unchanged = store.is_some_and(|store| store.has_pieces(&run.pieces));
         if unchanged {
             self.rearrange(&run.place, |entries| entries.replace_pieces(&run.pieces, extent));
         }
@@ -53,7 +54,7 @@ impl Machine {
     /// # Errors
     /// Returns the first error of `store`. No data is lost in that case.
     pub fn offload<E>(&mut self, bytes_max: u64, store: Store<'_, E>) -> Result<(), E> {
-        let places: Vec<_> = self.streams(|stats| stats.sealed_bytes > 0).map(|(place, _)| place()).collect();
+        let places: Vec<_> = self.stores(|stats| stats.sealed_bytes > 0).map(|(place, _)| place()).collect();
         places.iter().try_for_each(|place| {
             self.rearrange(place, |all| all.offload(bytes_max, store)).unwrap_or(Ok(()))
         })
@@ -65,7 +66,7 @@ impl Machine {
         find: impl Fn(&EntryStore) -> Vec<(RangeInclusive<EntryId>, u64)>,
     ) -> Vec<Stretch> {
         let mut all = Vec::new();
-        for (place, entries) in self.streams(within) {
+        for (place, entries) in self.stores(within) {
             let stretch = |(keys, bytes)| Stretch { place: place(), keys: Some(keys), bytes };
             all.extend(find(entries).into_iter().map(stretch));
         }
@@ -76,8 +77,8 @@ impl Machine {
         core::iter::once(&self.keyspace).chain(self.transfers.slices().map(|slice| &slice.0))
     }
 
-    /// The streams of the slots whose totals `within` accepts.
-    pub(super) fn streams(
+    /// The stores of all streams in the slots whose totals `within` accepts.
+    pub(super) fn stores(
         &self,
         within: fn(&Stats) -> bool,
     ) -> impl Iterator<Item = (impl Fn() -> Place, &EntryStore)> {
@@ -86,9 +87,10 @@ impl Machine {
             .enumerate()
             .flat_map(|(section, all)| all.in_use().map(move |one| (section, one)));
         keyspaces.flat_map(move |(section, (database, keys))| {
-            keys.items_of_slots(within).filter_map(move |item| {
-                let place = move || Place { section, database, key: Key::copy_from_slice(item.key()) };
-                Some((place, &item.stream()?.entries))
+            keys.items_of_slots(within).flat_map(move |item| {
+                item.stream().into_iter().flat_map(Stream::stores).map(move |(kind, store)| {
+                    (move || Place { section, database, key: Key::copy_from_slice(item.key()), kind }, store)
+                })
             })
         })
     }
@@ -108,7 +110,7 @@ impl Machine {
             None => &mut self.keyspace,
             Some(slice) => &mut Arc::make_mut(&mut self.transfers).slices_mut().nth(slice)?.0,
         };
-        section.change(place.database, |keys| keys.rearrange_stream(&place.key, change))
+        section.change(place.database, |keys| keys.rearrange_stream(&place.key, place.kind, change))
     }
 
     /// The stored bytes of those blocks that this state has and can read. `names` must be in ascending order. Visits all
@@ -116,7 +118,7 @@ impl Machine {
     pub fn find_blocks(&self, names: &[BlockName]) -> Vec<Option<Bytes>> {
         let (mut found, mut scanner) = (vec![None; names.len()], Scanner::default());
         let (Some(lowest), Some(highest)) = (names.first(), names.last()) else { return found };
-        for (_, entries) in self.streams(|stats| stats.entries > 0) {
+        for (_, entries) in self.stores(|stats| stats.streams > 0) {
             for block in entries.blocks_from(lowest.first).take_while(|block| block.first() <= highest.first)
             {
                 if let Ok(at) = names.binary_search_by_key(&block.first(), |name| name.first)
@@ -132,12 +134,14 @@ impl Machine {
     /// Makes each cold block that also exists in `older` refer to the payload there, if its extent is `usable`. A
     /// replica that receives a snapshot then has to fetch only the payloads that it lacks.
     pub fn reuse_payloads(&mut self, older: &Machine, usable: impl Fn(&Extent) -> bool) {
-        let places: Vec<_> = self.streams(|stats| stats.cold_bytes > 0).map(|(place, _)| place()).collect();
+        let places: Vec<_> = self.stores(|stats| stats.cold_bytes > 0).map(|(place, _)| place()).collect();
         for place in places {
             let items =
                 older.sections().filter_map(|section| section.database(place.database)?.get(&place.key));
-            for old in items.filter_map(|item| item.stream()).filter(|old| old.entries.cold.blocks > 0) {
-                self.rearrange(&place, |entries| entries.reuse_payloads(&old.entries, &usable));
+            for old in
+                items.filter_map(|item| item.stream()?.store(place.kind)).filter(|old| old.cold.blocks > 0)
+            {
+                self.rearrange(&place, |entries| entries.reuse_payloads(old, &usable));
             }
         }
     }

@@ -167,7 +167,8 @@ fn record_steps(stream: &Stream, query: &RecordQuery) -> u64 {
         RecordQuery::List { count, .. } => *count,
         RecordQuery::Jobs { ids, notes, inputs, fields } => {
             let records = stream.records().filter(|_| *notes || *inputs || *fields);
-            let details = records.map_or(0, |records| records.memory_bytes() / STEP_BYTES).min(DETAIL_STEPS);
+            let bytes = records.map_or(0, |records| records.memory_bytes() + records.details.cold.bytes);
+            let details = (bytes / STEP_BYTES).min(DETAIL_STEPS);
             ids.len() as u64 * (JOB_STEPS + details)
         }
     }

@@ -34,7 +34,7 @@ pub(crate) use budget::Budget;
 pub(crate) use hashes::{metered_value, value_or_nil};
 pub(crate) use keys::digest;
 pub(crate) use long::STEP_BYTES;
-pub(crate) use records::job_state;
+pub(crate) use records::{job_state, stored_value};
 pub(crate) use sorted_sets::listed;
 
 use crate::command::{Key, Query};

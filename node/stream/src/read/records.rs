@@ -1,10 +1,12 @@
 //! XJOB and XINFO JOBS.
 
 use super::delivery::map;
+use crate::base::varint::strings;
+use crate::cold::Found;
 use crate::command::{JobList, Key, RecordQuery, Rules};
 use crate::machine::Machine;
-use crate::reply::{Refusal, Reply, ReplyMeter, int};
-use crate::stream::{JobRecord, JobState, Part, Phase, Records, Stream};
+use crate::reply::{Entries, Refusal, Reply, ReplyMeter, int};
+use crate::stream::{Detail, JobRecord, JobState, Part, Phase, Records, Stream};
 use alloc::{vec, vec::Vec};
 use weir_types::EntryId;
 
@@ -27,11 +29,11 @@ impl Machine {
             RecordQuery::Jobs { ids, notes, inputs, fields } => {
                 let show = |id: &[u8]| {
                     let (_, record) = records.find(id).filter(|_| !meter.is_exceeded())?;
-                    let mut pairs = show_job(stream?, record, self.rules, meter);
-                    pairs.extend(notes.then(|| ("notes", show_notes(record, meter))));
+                    let mut pairs = show_job((stream?, records), record, self.rules, meter);
+                    pairs.extend(notes.then(|| ("notes", show_notes(records, record, meter))));
                     pairs.extend(inputs.then(|| ("inputs", show_inputs(records, record, meter))));
                     pairs.extend(fields.then(|| match record.is_held() {
-                        true => ("fields", Reply::Array(meter.bulks(record.fields()))),
+                        true => ("fields", show_detail(records, record.detail(Part::Fields), true, meter)),
                         false => ("fields", Reply::NilArray),
                     }));
                     meter.add(2 * pairs.len() * size_of::<Reply>()).then(|| map(pairs))
@@ -65,8 +67,28 @@ fn text(value: &[u8], meter: &ReplyMeter) -> Reply {
     meter.bulk(value).unwrap_or(Reply::NilBulk)
 }
 
+/// The value of an entry of the detail store. The reply may be cold.
+pub(crate) fn stored_value(entry: &Found<'_>) -> Reply {
+    let mut list = Entries::new();
+    list.push_found(entry);
+    list.into_value(false)
+}
+
+/// A value of a record. With `is_packed`, the strings in it.
+fn show_detail(records: &Records, detail: Detail<'_>, is_packed: bool, meter: &ReplyMeter) -> Reply {
+    match detail {
+        Detail::Inline(packed) if is_packed => Reply::Array(meter.bulks(strings(packed))),
+        Detail::Inline(value) => text(value, meter),
+        Detail::Stored(link) => {
+            let mut list = Entries::new();
+            records.stored(&link).inspect(|entry| _ = meter.push_entry(&mut list, entry));
+            list.into_value(is_packed)
+        }
+    }
+}
+
 fn show_job(
-    stream: &Stream,
+    (stream, records): (&Stream, &Records),
     record: &JobRecord,
     rules: Rules,
     meter: &ReplyMeter,
@@ -74,7 +96,7 @@ fn show_job(
     let head = &record.head;
     let group = stream.groups.get(record.part(Part::Group)).filter(|_| record.is_queued());
     let pending_error = group.and_then(|group| group.error_of(head.entry));
-    let error = pending_error.map_or_else(|| record.part(Part::Error), |error| &error[..]);
+    let error = pending_error.map_or_else(|| record.detail(Part::Error), |error| Detail::Inline(error));
     let remaining = if let Phase::Held { remaining, .. } = head.phase { remaining } else { 0 };
     let time = |ms: u64| if ms == 0 { Reply::NilBulk } else { int(ms) };
     vec![
@@ -83,7 +105,10 @@ fn show_job(
         ("state", Reply::Bulk(job_state(stream, record, rules).into())),
         ("entry", if head.entry == EntryId::MIN { Reply::NilBulk } else { Reply::Id(head.entry) }),
         ("attempt", int(head.attempt.into())),
-        ("error", if error.is_empty() { Reply::NilBulk } else { text(error, meter) }),
+        (
+            "error",
+            if error.bytes() == 0 { Reply::NilBulk } else { show_detail(records, error, false, meter) },
+        ),
         ("remaining", int(remaining.into())),
         ("submitted", time(head.submitted_ms)),
         ("due", time(head.due_ms)),
@@ -95,8 +120,9 @@ fn show_job(
     ]
 }
 
-fn show_notes(record: &JobRecord, meter: &ReplyMeter) -> Reply {
-    Reply::Map(record.notes().map(|(name, value)| (text(name, meter), text(value, meter))).collect())
+fn show_notes(records: &Records, record: &JobRecord, meter: &ReplyMeter) -> Reply {
+    let show = |(name, value)| (text(name, meter), show_detail(records, value, false, meter));
+    Reply::Map(record.notes().into_iter().map(show).collect())
 }
 
 fn show_inputs(records: &Records, record: &JobRecord, meter: &ReplyMeter) -> Reply {

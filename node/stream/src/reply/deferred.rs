@@ -2,7 +2,8 @@
 
 use super::entries::{DEFERRED, put_strings};
 use super::jobs::{JobHead, job_maps};
-use super::{Entries, Reply};
+use super::{Entries, Reply, bulk};
+use crate::base::varint;
 use crate::cold::{Access, Extent, Load, Mark, Scanner, Unreadable};
 use crate::containers::{Block, Start};
 use crate::rdb::Dump;
@@ -44,6 +45,10 @@ enum Shape {
     Single,
     /// The reply of XTAKE.
     Jobs(Vec<Option<JobHead>>),
+    /// The value of its only entry, which is from the detail store of job records.
+    Value,
+    /// The strings that are packed in that value.
+    Strings,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -124,6 +129,18 @@ impl Entries {
         let Some(entry) = self.iter().next() else { return Reply::NilBulk };
         let strings = entry.fields.into_iter().flatten().map(|s| Reply::Bulk(Bytes::copy_from_slice(s)));
         Reply::Array(vec![Reply::Id(entry.id), Reply::Array(strings.collect())])
+    }
+
+    /// The value of the only entry, or the strings that are packed in it, now or once the reply is filled.
+    pub(crate) fn into_value(mut self, is_packed: bool) -> Reply {
+        if let Some(deferred) = &mut self.deferred {
+            deferred.shape = if is_packed { Shape::Strings } else { Shape::Value };
+            return Reply::Entries(self);
+        }
+        match self.iter().next().and_then(|entry| entry.fields?.nth(1)) {
+            Some(value) if is_packed => Reply::Array(varint::strings(value).map(bulk).collect()),
+            value => value.map_or(Reply::NilBulk, bulk),
+        }
     }
 
     /// The entries as the reply of XTAKE, now or once the reply is filled.
@@ -223,6 +240,8 @@ impl Reply {
                 match shape.unwrap_or_default() {
                     Shape::List => {}
                     Shape::Single => *self = core::mem::take(list).into_single(),
+                    Shape::Value => *self = core::mem::take(list).into_value(false),
+                    Shape::Strings => *self = core::mem::take(list).into_value(true),
                     Shape::Jobs(heads) => *self = job_maps(core::mem::take(list), heads),
                 }
             }

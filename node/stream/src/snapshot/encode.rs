@@ -5,15 +5,15 @@ use super::payloads::{
     put_postcard, put_rows, put_shard, put_stream,
 };
 use super::{
-    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE, IIDS,
-    IIDS_BYTES, JOB_RECORDS, JOBS, MAGIC, POLICY, ROWS, ROWS_MAX, RUN, SCANS, SECTION, SERIES, SHARD,
+    BLOCK, COLLECTION, CONSUMER, DATABASE, DETAILS, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE,
+    IIDS, IIDS_BYTES, JOB_RECORDS, JOBS, MAGIC, POLICY, ROWS, ROWS_MAX, RUN, SCANS, SECTION, SERIES, SHARD,
     SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED, VERSION, VERSION_COLD,
     VERSION_CORRECTIONS, VERSION_DATABASES, VERSION_DELIVERY, VERSION_LEVEL_8, VERSION_LEVEL_9,
     VERSION_LEVEL_10, VERSION_TRANSFER,
 };
 use crate::base::SlotSet;
 use crate::base::varint::{put_str, put_u64};
-use crate::cold::{BlockRef, Scanner, Unreadable};
+use crate::cold::{BlockRef, Scanner, StoreKind, Unreadable};
 use crate::command::history::History;
 use crate::command::{Key, Rules, TimerRecord};
 use crate::containers::Start;
@@ -79,8 +79,12 @@ enum At {
         after: Option<Bytes>,
         from: Option<u64>,
     },
+    Details {
+        key: Key,
+    },
     Block {
         key: Key,
+        kind: StoreKind,
         after: Option<EntryId>,
     },
     Group {
@@ -222,7 +226,8 @@ impl Snapshot {
             At::Run { key, after } => self.write_run(key, after),
             At::Idempotence { key } => self.write_idempotence(key),
             At::Iids { key, after, from } => self.write_iids(key, after, from),
-            At::Block { key, after } => self.write_block(key, after),
+            At::Block { key, kind, after } => self.write_block(key, kind, after),
+            At::Details { key } => self.write_details(key),
             At::Group { key, after } => self.write_group(key, after),
             At::Policy { key, group } => self.write_policy(key, group),
             At::Consumer { key, group, after } => self.write_consumer(key, group, after),
@@ -323,7 +328,7 @@ impl Snapshot {
     /// Writes the deduplication settings and counters of a stream.
     fn write_idempotence(&mut self, key: Key) -> Step {
         let Some(idempotence) = find_idempotence(&self.machine, &key) else {
-            return Step::skip_to(At::Block { key, after: None });
+            return Step::skip_to(At::Block { key, kind: StoreKind::Entries, after: None });
         };
         put_idempotence(&mut self.payload, idempotence);
         Step::record(IDEMPOTENCE, At::Iids { key, after: None, from: None })
@@ -336,24 +341,29 @@ impl Snapshot {
             (Some(name), None) => idempotence.producers.iter_from(Start::Beyond(&name[..])).next(),
             (None, _) => idempotence.producers.first(),
         });
-        let Some((name, producer)) = producer else { return Step::skip_to(At::Block { key, after: None }) };
+        let Some((name, producer)) = producer else {
+            return Step::skip_to(At::Block { key, kind: StoreKind::Entries, after: None });
+        };
         let from = put_iids(&mut self.payload, name, producer, from.unwrap_or(0));
         Step::record(IIDS, At::Iids { key, after: Some(name.clone()), from })
     }
 
     /// Writes the next block of a stream, or a whole extent in a linked snapshot. An unreadable block ends the
     /// snapshot early.
-    fn write_block(&mut self, key: Key, after: Option<EntryId>) -> Step {
-        let stream = find_stream(&self.machine, &key);
-        let Some((block, open)) = stream.and_then(|stream| block_after(&stream.entries, after)) else {
-            return Step::skip_to(At::Group { key, after: None });
+    fn write_block(&mut self, key: Key, kind: StoreKind, after: Option<EntryId>) -> Step {
+        let store = find_stream(&self.machine, &key).and_then(|stream| stream.store(kind));
+        let Some((block, open)) = store.and_then(|store| block_after(store, after)) else {
+            return Step::skip_to(match kind {
+                StoreKind::Entries => At::Group { key, after: None },
+                StoreKind::Details => At::Timers { key, after: None },
+            });
         };
         let payload = &mut self.payload;
         if self.form == Form::Linked
             && let BlockRef::Cold(extent, _) = &block
         {
             put_extent(payload, extent);
-            return Step::record(EXTENT, At::Block { key, after: Some(extent.last) });
+            return Step::record(EXTENT, At::Block { key, kind, after: Some(extent.last) });
         }
         payload.push(u8::from(open));
         let written = match self.form {
@@ -364,7 +374,7 @@ impl Snapshot {
         if self.unreadable {
             return Step::skip_to(At::Done);
         }
-        Step::record(BLOCK, At::Block { key, after: Some(block.first()) })
+        Step::record(BLOCK, At::Block { key, kind, after: Some(block.first()) })
     }
 
     /// Writes the first record of a stream's next group. After the last group, continues with the stream's queue state.
@@ -404,13 +414,20 @@ impl Snapshot {
         }
         let next = match rows.last().and_then(|last| last.number.checked_add(1)) {
             Some(from) => At::JobRecords { key, from },
-            None => At::Timers { key, after: None },
+            None => At::Details { key },
         };
         if rows.is_empty() {
             return Step::skip_to(next);
         }
         put_postcard(&mut self.payload, &rows);
         Step::record(JOB_RECORDS, next)
+    }
+
+    fn write_details(&mut self, key: Key) -> Step {
+        match find_stream(&self.machine, &key).and_then(Stream::details) {
+            Some(_) => Step::record(DETAILS, At::Block { key, kind: StoreKind::Details, after: None }),
+            None => Step::skip_to(At::Timers { key, after: None }),
+        }
     }
 
     fn write_policy(&mut self, key: Key, group: Bytes) -> Step {

@@ -40,6 +40,7 @@
 //! | 27 | jobs | a list of `JobRow` in postcard; last of its group's records |
 //! | 30 | scans | `ScansRecord` in postcard (`stream/queue/scans`), if there is a scan; after record 18 |
 //! | 31 | job records | a list of `RecordRow` in postcard, by number; after record 30 |
+//! | 32 | details | none; after record 31. The blocks and extents that follow are the detail store of the job records |
 //!
 //! # Versions
 //!
@@ -59,7 +60,7 @@
 //! - Version 12 adds records 26 and 27, and stores only the staged keys that have changed (`transfer/staging.rs`). It is
 //!   written whenever the shard follows the rules of format level 8.
 //! - Version 13 adds records 30 and 31. It is written whenever the shard follows the rules of format level 9.
-//! - Version 14 is written whenever the shard follows the rules of format level 10.
+//! - Version 14 adds record 32. It is written whenever the shard follows the rules of format level 10.
 
 mod encode;
 mod payloads;
@@ -115,6 +116,7 @@ const HISTORY: u8 = 26;
 const JOBS: u8 = 27;
 const SCANS: u8 = 30;
 const JOB_RECORDS: u8 = 31;
+const DETAILS: u8 = 32;
 
 impl Machine {
     /// Starts a self-contained snapshot of the current state, in constant time. Encoding it reads the cold blocks

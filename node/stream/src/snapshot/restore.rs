@@ -1,13 +1,13 @@
 //! Builds a machine from the records of a snapshot.
 
 use super::{
-    BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE, IIDS,
-    JOB_RECORDS, JOBS, MAGIC, POLICY, ROWS, RUN, SCANS, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM,
-    STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_LEVEL_9,
-    VERSION_LEVEL_10, VERSION_MIN,
+    BLOCK, COLLECTION, CONSUMER, DATABASE, DETAILS, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE,
+    IIDS, JOB_RECORDS, JOBS, MAGIC, POLICY, ROWS, RUN, SCANS, SECTION, SERIES, SHARD, SKIPPED, STANDBY,
+    STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8,
+    VERSION_LEVEL_9, VERSION_LEVEL_10, VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
-use crate::cold::{self, Extent, Piece, Store};
+use crate::cold::{self, Extent, Piece, Store, StoreKind};
 use crate::command::fragment::{ConsumerInfo, PendingEntry};
 use crate::command::{Key, RecordRow, Repeat, Rules, Settings, TimerRecord};
 use crate::containers::{Block, Run};
@@ -57,6 +57,8 @@ pub struct Restore {
     sections: Vec<Databases>,
     /// The stream being restored, to which the following blocks and groups belong. `item` holds its key.
     stream: Option<Stream>,
+    /// Its store that gets those blocks.
+    store: StoreKind,
     item: Option<PartialItem>,
     /// The group being restored, to which the following consumers and pending entries belong.
     group: Option<(Bytes, Group)>,
@@ -138,6 +140,7 @@ impl Restore {
             machine,
             sections,
             stream: None,
+            store: StoreKind::Entries,
             item: None,
             group: None,
             progress: Progress::Head,
@@ -155,7 +158,11 @@ impl Restore {
     /// # Errors
     /// Returns the first error of `store`.
     pub fn offload<E>(&mut self, bytes_max: u64, store: Store<'_, E>) -> Result<(), E> {
-        self.stream.iter_mut().try_for_each(|stream| stream.entries.offload(bytes_max, store))?;
+        if let Some(stream) = &mut self.stream {
+            for kind in Vec::from_iter(stream.stores().map(|(kind, _)| kind)) {
+                stream.store_mut(kind).offload(bytes_max, store)?;
+            }
+        }
         self.machine.offload(bytes_max, store)
     }
 
@@ -260,6 +267,10 @@ impl Restore {
             FLOW => self.flow(payload).ok_or(RestoreError::Damaged("flow control")),
             JOBS => self.jobs(payload).ok_or(RestoreError::Damaged("receipts")),
             JOB_RECORDS => self.job_records(payload).ok_or(RestoreError::Damaged("job records")),
+            DETAILS => {
+                self.store = StoreKind::Details;
+                Payload(payload, "details").end()
+            }
             SERIES => self.series(payload).ok_or(RestoreError::Damaged("recurring timers")),
             _ => Err(RestoreError::Damaged("record of unknown kind")),
         }
@@ -319,7 +330,7 @@ impl Restore {
         if !from.0.is_empty() {
             stream.retention.bytes = from.u64()?;
         }
-        self.stream = Some(stream);
+        (self.stream, self.store) = (Some(stream), StoreKind::Entries);
         from.end()
     }
 
@@ -366,7 +377,12 @@ impl Restore {
     /// Appends a block or extent to the current stream. Returns `false` if it is out of order or beyond the stream's
     /// last ID.
     fn add_piece(&mut self, piece: Piece, open: bool) -> bool {
-        let Some(Stream { entries, .. }) = self.stream.as_mut() else { return false };
+        let Some(entries) = self.stream.as_mut().map(|stream| stream.store_mut(self.store)) else {
+            return false;
+        };
+        if self.store == StoreKind::Details {
+            entries.last_id = piece.view().last();
+        }
         let follows = entries.last_piece().is_none_or(|before| before.last() < piece.view().first());
         if !follows || entries.open.is_some() || piece.view().last() > entries.last_id {
             return false;
@@ -526,7 +542,7 @@ impl Restore {
         self.close_group();
         let Some(PartialItem { key, deadline_ms, version, mut value }) = self.item.take() else { return };
         if let Some(mut stream) = self.stream.take() {
-            stream.entries.find_first();
+            stream.find_first_entries();
             value = Value::Stream(Arc::new(stream));
         }
         self.machine.keyspace.put_item(Item::new(Head { key: &key, deadline_ms, version }, value));

@@ -22,14 +22,15 @@ pub(crate) use pending::{
     Attempt, Cause, DELIVERIES_MAX, Holder, NOBODY, PendingDebris, PendingRow, Place, Schedule, one_more,
 };
 pub(crate) use queue::{
-    BatchOptions, Claim, DeferredLanes, Ending, EntryEvent, Fields, Flow, FlowDebris, FlowPosition, IdRange,
-    JobRecord, JobState, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass, Payloads,
-    Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, SuspectRoom, TimerDebris, Timers,
-    Verdict, Work, flow_changes, ids_after, job_changes, merged_notes, record_changes,
+    BatchOptions, Claim, DeferredLanes, Detail, Ending, EntryEvent, Fields, Flow, FlowDebris, FlowPosition,
+    IdRange, JobRecord, JobState, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass,
+    Payloads, Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, SuspectRoom, TimerDebris,
+    Timers, Verdict, Work, flow_changes, ids_after, job_changes, merged_notes, record_changes,
     released_without_entries, shortened,
 };
 pub(crate) use retention::Retention;
 
+use crate::cold::StoreKind;
 use crate::containers::CowMap;
 use alloc::sync::Arc;
 use bytes::Bytes;
@@ -142,7 +143,50 @@ impl Stream {
 
     /// The stream's memory, plus the size of its cold blocks.
     pub(crate) fn data_bytes(&self) -> u64 {
-        self.memory_bytes() + self.entries.cold.bytes
+        self.memory_bytes() + self.cold_bytes()
+    }
+
+    /// The size of the blocks on disk, in both stores.
+    pub(crate) fn cold_bytes(&self) -> u64 {
+        self.entries.cold.bytes + self.details().map_or(0, |details| details.cold.bytes)
+    }
+
+    /// The memory of the blocks that could be evicted, in both stores.
+    pub(crate) fn sealed_bytes(&self) -> u64 {
+        self.entries.sealed_bytes() + self.details().map_or(0, EntryStore::sealed_bytes)
+    }
+
+    /// The detail store of the job records, unless it is empty.
+    pub(crate) fn details(&self) -> Option<&EntryStore> {
+        self.records().map(|records| &records.details).filter(|details| details.len > 0)
+    }
+
+    pub(crate) fn store(&self, kind: StoreKind) -> Option<&EntryStore> {
+        match kind {
+            StoreKind::Entries => Some(&self.entries),
+            StoreKind::Details => self.details(),
+        }
+    }
+
+    /// Returns a store, and creates it if necessary.
+    pub(crate) fn store_mut(&mut self, kind: StoreKind) -> &mut EntryStore {
+        match kind {
+            StoreKind::Entries => &mut self.entries,
+            StoreKind::Details => &mut self.records_mut().details,
+        }
+    }
+
+    /// Recomputes the first ID of each store, after blocks were loaded.
+    pub(crate) fn find_first_entries(&mut self) {
+        self.entries.find_first();
+        if self.records().is_some() {
+            self.records_mut().details.find_first();
+        }
+    }
+
+    /// The stores that the stream has.
+    pub(crate) fn stores(&self) -> impl Iterator<Item = (StoreKind, &EntryStore)> {
+        StoreKind::ALL.into_iter().filter_map(|kind| Some((kind, self.store(kind)?)))
     }
 
     /// An estimate of the memory that the pending lists use.

@@ -51,7 +51,10 @@ impl Rules {
                 self.require_format(command.format())
             }
             DeliveryCommand::Replay { .. } => self.require(Rule::JobReceipts),
-            DeliveryCommand::Records { .. } => self.require(Rule::JobRecords),
+            DeliveryCommand::Records { command, .. } => {
+                self.require(Rule::JobRecords)?;
+                self.require_format(command.format())
+            }
             _ => Ok(()),
         }
     }

@@ -128,10 +128,25 @@ fn list<'a>(old: Option<&'a List>, new: &'a List) -> Option<Changes<'a>> {
 
 fn stream<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     let blocks = blocks(old.map(|old| &old.entries), &new.entries);
-    Box::new(blocks.chain(after_blocks(old, new)))
+    Box::new(blocks.chain(detail_blocks(old, new)).chain(after_blocks(old, new)))
 }
 
-/// A whole stream, but only the blocks whose first ID is `wanted`.
+fn detail_blocks<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
+    match (old.and_then(Stream::details), new.details()) {
+        (None, None) => Box::new(empty()),
+        (Some(old), None) => {
+            let firsts = old.pieces().flat_map(PieceRef::blocks).map(|block| block.first());
+            grouped(firsts, |_| 0, Change::RemoveDetailBlocks)
+        }
+        (old, Some(new)) => Box::new(blocks(old, new).map(|change| match change {
+            Change::Block(block) => Change::DetailBlock(block),
+            Change::RemoveBlocks(firsts) => Change::RemoveDetailBlocks(firsts),
+            other => other,
+        })),
+    }
+}
+
+/// A whole stream, but of its entries only the blocks whose first ID is `wanted`.
 pub(super) fn stream_with_blocks<'a>(
     stream: &'a Stream,
     wanted: impl Fn(EntryId) -> bool + Send + 'a,
@@ -140,7 +155,7 @@ pub(super) fn stream_with_blocks<'a>(
     let blocks =
         stream.entries.pieces().flat_map(PieceRef::blocks).filter(move |block| wanted(block.first()));
     let blocks = blocks.map(move |block| put_block(block, Some(block.first()) == open, &mut scanner));
-    Box::new(blocks.chain(after_blocks(None, stream)))
+    Box::new(blocks.chain(detail_blocks(None, stream)).chain(after_blocks(None, stream)))
 }
 
 fn put_block(block: BlockRef<'_>, open: bool, scanner: &mut Scanner) -> Change {
@@ -148,7 +163,7 @@ fn put_block(block: BlockRef<'_>, open: bool, scanner: &mut Scanner) -> Change {
     Change::Block(block.map_or(EntryBlock::UNREADABLE, |block| EntryBlock::of(&block, open)))
 }
 
-/// Returns the changes for all parts of a stream except its entries.
+/// Returns the changes for all parts of a stream except its two stores of blocks.
 pub(super) fn after_blocks<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     let info = StreamInfo {
         last_id: new.entries.last_id,

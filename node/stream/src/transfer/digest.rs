@@ -8,7 +8,7 @@ use super::diff;
 use crate::cold::{PieceRef, Scanner, Unreadable};
 use crate::machine::standby::Section;
 use crate::machine::transfers::Slice;
-use crate::stream::Stream;
+use crate::stream::{EntryStore, Stream};
 use crate::values::{Item, Value};
 use alloc::collections::BTreeMap;
 use alloc::{boxed::Box, vec::Vec};
@@ -87,7 +87,17 @@ fn value_parts(seed: u64, value: &Value) -> Parts<'_> {
 /// detect damage on disk. The scrubber does that.
 fn stream_parts(seed: u64, stream: &Stream) -> Parts<'_> {
     let (mut scanner, mut bytes) = (Scanner::default(), Vec::new());
-    let blocks = stream.entries.pieces().flat_map(PieceRef::blocks).map(move |block| {
+    let details_seed = hash(seed, &[b"details"]);
+    let blocks = [(seed, Some(&stream.entries)), (details_seed, stream.details())].into_iter().flat_map(
+        |(seed, store)| {
+            store
+                .into_iter()
+                .flat_map(EntryStore::pieces)
+                .flat_map(PieceRef::blocks)
+                .map(move |block| (seed, block))
+        },
+    );
+    let blocks = blocks.map(move |(seed, block)| {
         bytes.clear();
         block.put_fingerprint(&mut scanner, &mut bytes).ok_or(Unreadable)?;
         Ok(hash(seed, &[&bytes]))

@@ -29,7 +29,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, fragment: &Fragment) -> Result<(), 
     let Some((Header { deadline_ms, version }, mut value)) = state else { return Ok(()) };
     check(version < VERSION_END && deadline_ms <= Some(i64::MAX as u64), FragmentError::HeaderTooLarge)?;
     if let Value::Stream(stream) = &mut value {
-        Arc::make_mut(stream).entries.find_first();
+        Arc::make_mut(stream).find_first_entries();
     }
     keyspace.put_item(Item::new(Head { key: &fragment.key, deadline_ms, version }, value));
     Ok(())
@@ -115,6 +115,8 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
             return put_block(&mut stream.entries, &EntryBlock { bytes, ..tail.clone() });
         }
         Change::RemoveBlocks(ids) => remove_blocks(&mut stream.entries, ids),
+        Change::DetailBlock(block) => return put_block(&mut stream.records_mut().details, block),
+        Change::RemoveDetailBlocks(ids) => remove_blocks(&mut stream.records_mut().details, ids),
         Change::KeepBlocks(ranges) => {
             *stream = Stream { entries: stream.entries.only_blocks(ranges), ..Stream::default() }
         }

@@ -4,7 +4,7 @@ use super::diff;
 use crate::cold::Piece;
 use crate::keyspace::Keyspace;
 use crate::machine::transfers::Slice;
-use crate::stream::Stream;
+use crate::stream::{EntryStore, Stream};
 use crate::values::{Collection, Item, Value};
 use alloc::collections::BTreeSet;
 use core::iter::successors;
@@ -37,14 +37,22 @@ fn of_item(old: &Item, new: Option<&Item>) -> u64 {
 }
 
 fn of_stream(old: &Stream, new: &Stream) -> u64 {
-    let blocks = new.entries.sealed.diff(Some(&old.entries.sealed)).filter_map(|(old, new)| {
+    let blocks = old.stores().map(|(kind, old)| match new.store(kind) {
+        Some(new) => of_store(old, new),
+        None => old.memory_bytes(),
+    });
+    let rest = diff::after_blocks(Some(new), old).map(|change| change.weight() as u64);
+    blocks.chain(rest).sum()
+}
+
+fn of_store(old: &EntryStore, new: &EntryStore) -> u64 {
+    let blocks = new.sealed.diff(Some(&old.sealed)).filter_map(|(old, new)| {
         match old.map(|(_, old)| old).filter(|old| new.is_none_or(|(_, new)| !new.is_shared_with(old)))? {
             Piece::Block(block) => Some(block.memory_bytes()),
             Piece::Extent(extent) => Some(extent.memory_bytes()),
         }
     });
-    let rest = diff::after_blocks(Some(new), old).map(|change| change.weight() as u64);
-    blocks.chain(rest).sum()
+    blocks.sum()
 }
 
 /// The share of the collection's memory that corresponds to its replaced runs.

@@ -5,7 +5,7 @@ use super::{diff, patch};
 use crate::base::SlotSet;
 use crate::cold::Unreadable;
 use crate::command::Key;
-use crate::command::fragment::{Change, EntryBlock, Fragment};
+use crate::command::fragment::{EntryBlock, Fragment};
 use crate::keyspace::{Databases, Keyspace};
 use crate::machine::Machine;
 use crate::machine::transfers::Slice;
@@ -83,7 +83,7 @@ pub(super) fn chunks<'a>(
         {
             let mut taken = Vec::new();
             while let Some(change) = changes.next() {
-                if matches!(&change, Change::Block(block) if *block == EntryBlock::UNREADABLE) {
+                if change.block() == Some(&EntryBlock::UNREADABLE) {
                     return Some(Err(Unreadable));
                 }
                 weight += change.weight() + if taken.is_empty() { key.len() } else { 0 };

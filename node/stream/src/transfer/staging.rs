@@ -191,7 +191,7 @@ impl Fragment {
 
 /// The approximate memory that a fragment adds, apart from stream blocks, which can be evicted.
 fn pinned_bytes(fragment: &Fragment) -> u64 {
-    let block_bytes = |change: &Change| if let Change::Block(block) = change { block.bytes.len() } else { 0 };
+    let block_bytes = |change: &Change| change.block().map_or(0, |block| block.bytes.len());
     (fragment.bytes() - fragment.changes.iter().map(block_bytes).sum::<usize>()) as u64
 }
 

@@ -399,9 +399,9 @@ impl Item {
                         stats.consumers = stream.consumers;
                         stats.pending = stream.pending;
                         stats.memory_bytes += stream.memory_bytes();
-                        stats.sealed_bytes = stream.entries.sealed_bytes();
+                        stats.sealed_bytes = stream.sealed_bytes();
                         stats.open_bytes = stream.entries.open_bytes();
-                        stats.cold_bytes = stream.entries.cold.bytes;
+                        stats.cold_bytes = stream.cold_bytes();
                         if let Some(delivery) = &stream.delivery {
                             stats.timers = delivery.timers.waiting();
                             (stats.retries, stats.exhausted) =

@@ -71,7 +71,7 @@ impl Disk {
         packed
     }
 
-    fn restart(&self, machine: &Machine) -> Machine {
+    pub(crate) fn restart(&self, machine: &Machine) -> Machine {
         let records = self.records.clone();
         let resolve = move |address: &[u8]| {
             let position = usize::from_le_bytes(address.try_into().ok()?);
@@ -82,14 +82,14 @@ impl Disk {
         restore.finish().unwrap()
     }
 
-    fn without_reads<R>(&self, work: impl FnOnce() -> R) -> R {
+    pub(crate) fn without_reads<R>(&self, work: impl FnOnce() -> R) -> R {
         let before = self.reads.load(Relaxed);
         let result = work();
         assert_eq!(self.reads.load(Relaxed), before, "a payload was read");
         result
     }
 
-    fn lose_everything(&self) {
+    pub(crate) fn lose_everything(&self) {
         self.records.lock().unwrap().iter().for_each(|record| record.lost.store(true, Relaxed));
     }
 }

@@ -229,6 +229,14 @@ impl Shard {
         self.machine.groups_to_admit().flat_map(command).collect()
     }
 
+    /// The releases of held jobs that the leader would propose now.
+    fn releases(&self) -> Vec<Command> {
+        let read = |mut reply: Reply| reply.read_cold(cold::Access::Load).ok().map(|()| reply);
+        let due = self.machine.streams_to_release(self.now_ms);
+        let due = due.filter_map(|(database, key)| self.machine.due_release(database, key, self.now_ms));
+        due.filter_map(|(due, fields)| due.command(fields.into_iter().map(read).collect())).collect()
+    }
+
     /// The sweeps that are due. In these tests, a CRON expression is a number, and matches its multiples.
     fn sweeps(&self, limit: u32) -> Vec<Command> {
         let mut next = |cron: &Cron| Some(self.now_ms.next_multiple_of(cron.expression.parse().unwrap()));
@@ -248,7 +256,8 @@ impl Shard {
     fn lead(&mut self, ms: u64) {
         self.wait_ms(ms);
         for _ in 0..1000 {
-            let commands = [self.sweeps(3), self.letter_commands(), self.admissions()].concat();
+            let commands =
+                [self.sweeps(3), self.releases(), self.letter_commands(), self.admissions()].concat();
             if commands.is_empty() {
                 return assert!(self.machine.next_sweep_ms().is_none_or(|ms| ms > self.now_ms));
             }

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use weir_stream::delivery::{
     Cadence, DeferralStep, DeferredRecord, DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobList,
-    JobRelation, JobRow, JointRetry, PolicyOption, RecordCommand, RecordQuery, Repeat, SettleAction,
+    JobRelation, JobRow, JointRetry, PolicyOption, RecordCommand, RecordQuery, Repeat, Saving, SettleAction,
 };
 use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, HistoryStep, Initial, LoadStep, Mode, StandbyStep, Transfer};
@@ -31,7 +31,8 @@ frozen! {
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
         Xtake Xsettle Repack XtakeWithin XsettleNoting Seal XtakeWithRetries;
-    RecordCommand: Submit Cancel Configure Shrink;
+    RecordCommand: Submit Cancel Configure Shrink Save Release;
+    Saving: Offload DropDetails Forget;
     JobRelation: Unique Debounce After;
     RecordQuery: Jobs Summary List;
     JobList: Scheduled Blocked Ended;
@@ -107,7 +108,7 @@ frozen! {
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
         RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked Ledger Finished Skipped
-        TimedOut Flow Series Pages ExtendBlock KeepBlocks Jobs Records;
+        TimedOut Flow Series Pages ExtendBlock KeepBlocks Jobs Records DetailBlock RemoveDetailBlocks;
     Initial: String Stream Hash Set SortedSet List;
 }
 

@@ -110,8 +110,8 @@ fn prepare(script: &mut Builder) -> MoveOptions {
         script.arm(&[Step::Aborted]);
     }
     // A rate limit makes the copy take several steps.
-    let slow_rate =
-        if script.plan.crowd.writes_bulk { 1_000_000 } else { logarithmic(script.rng, 30_000..=300_000) };
+    let has_large_values = script.plan.crowd.writes_bulk || script.plan.crowd.record_workers > 0;
+    let slow_rate = if has_large_values { 1_000_000 } else { logarithmic(script.rng, 30_000..=300_000) };
     let rate = if script.chance(0.4) { slow_rate } else { 0 };
     MoveOptions { rate, accept_crossslot_errors: true, task: None }
 }

@@ -29,7 +29,7 @@ pub(super) fn encode(key: &str, op: &Op, submissions: &[Submission], rng: &mut S
         Op::Cancel(job) => format!("XCANCEL {key} IDS 1 {job}"),
         Op::Settle(settlement) => {
             let children = settlement.children.iter().map(|job| xsubmit(key, *job, &submissions[*job]));
-            return [xsettle(key, settlement)].into_iter().chain(children).collect();
+            return [xsettle(key, settlement, submissions)].into_iter().chain(children).collect();
         }
         Op::Ack(attempt) if rng.random_bool(0.5) => format!("XACK {key} {GROUP} {}", attempt.receipt.id),
         Op::Ack(attempt) => format!("XACKDEL {key} {GROUP} {references} IDS 1 {}", attempt.receipt.id),
@@ -55,16 +55,33 @@ fn xsubmit(key: &str, job: JobId, submission: &Submission) -> String {
         Rule::Debounce(name) => parts.push(format!("DEBOUNCE name{name} {DEBOUNCE_MS_MAX}")),
         Rule::After(inputs) => parts.push(format!("AFTER {}", counted(inputs))),
     }
-    parts.push(format!("NOTE name task{job} FIELDS 3 {}", fields(job, submission)));
+    parts.push(format!("NOTE name {} FIELDS 3 {}", padded(&job, submission), fields(job, submission)));
     parts.join(" ")
 }
 
 fn fields(job: JobId, submission: &Submission) -> String {
     let kind = if submission.is_filtered { "other" } else { "wanted" };
-    format!("data {job} customer {} kind {kind}", submission.key.unwrap_or(0))
+    format!("data {} customer {} kind {kind}", padded(&job, submission), submission.key.unwrap_or(0))
 }
 
-fn xsettle(key: &str, settlement: &Settlement) -> String {
+/// Repeats `value` with separators, so that a mix-up or damage anywhere in the result shows.
+fn padded(value: &impl ToString, submission: &Submission) -> String {
+    let value = value.to_string();
+    vec![&value[..]; 1 + submission.padding_bytes / (value.len() + 1)].join("/")
+}
+
+/// A command for the trace.
+pub(super) fn without_padding(line: &str) -> String {
+    Vec::from_iter(line.split(' ').filter_map(|word| word.split('/').next())).join(" ")
+}
+
+/// The reverse of [`padded`].
+fn unpadded(value: &Value) -> Option<&str> {
+    let mut parts = text(value)?.split('/');
+    parts.next().filter(|first| parts.all(|part| part == *first))
+}
+
+fn xsettle(key: &str, settlement: &Settlement, submissions: &[Submission]) -> String {
     let receipts = Vec::from_iter(settlement.attempts.iter().map(|attempt| attempt.receipt));
     let mut parts = vec![format!("XSETTLE {key} {GROUP}")];
     parts.extend(settlement.is_guarded.then(|| "GUARD".to_owned()));
@@ -74,9 +91,11 @@ fn xsettle(key: &str, settlement: &Settlement) -> String {
     }
     if settlement.has_notes {
         let name = if settlement.action == SettleAction::Done { "result" } else { "progress" };
-        parts.push(match receipts[..] {
-            [receipt] => format!("NOTE {name} {receipt}"),
-            _ => format!("EACHNOTE {name} {}", counted(&receipts)),
+        let values =
+            Vec::from_iter(settlement.attempts.iter().map(|one| padded(&one.receipt, &submissions[one.job])));
+        parts.push(match &values[..] {
+            [value] => format!("NOTE {name} {value}"),
+            _ => format!("EACHNOTE {name} {}", counted(&values)),
         });
     }
     parts.push(format!("RECEIPTS {}", counted(&receipts)));
@@ -160,7 +179,7 @@ fn record(row: &[Value]) -> Option<Record> {
         ended_ms: count(field(row, "ended")?),
         expires_ms: count(field(row, "expires")?),
         is_shrunk: counter(row, "shrunk")? == 1,
-        result: result.and_then(|note| JobReceipt::parse(note.bytes()?)),
+        result: result.and_then(|note| JobReceipt::parse(unpadded(note)?.as_bytes())),
     })
 }
 
@@ -175,7 +194,7 @@ pub(super) fn attempts(reply: &Value) -> Option<Vec<Attempt>> {
         Some(Attempt {
             job: parse(field(row, "job")?)?,
             receipt: JobReceipt::parse(field(row, "receipt")?.bytes()?)?,
-            data: parse(field(field(row, "fields")?.array()?, "data")?)?,
+            data: unpadded(field(field(row, "fields")?.array()?, "data")?)?.parse().ok()?,
         })
     };
     if reply.is_nil() { Some(Vec::new()) } else { reply.array()?.iter().map(attempt).collect() }

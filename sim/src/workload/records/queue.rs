@@ -26,6 +26,8 @@ pub(super) struct Queue {
     pub(super) lease_ms: u64,
     pub(super) has_keys: bool,
     pub(super) has_filter: bool,
+    /// The most padding of a job.
+    padding_bytes_max: usize,
     pub(super) history: RefCell<History>,
     /// The last record that any client has received for each ID. It may be out of date.
     pub(super) known: RefCell<Sample>,
@@ -38,6 +40,7 @@ impl Queue {
             lease_ms: rng.random_range(60..160),
             has_keys: rng.random_bool(0.6),
             has_filter: rng.random_bool(0.3),
+            padding_bytes_max: *pick(rng, &[0, 200, 12_000, 40_000]),
             history: RefCell::default(),
             known: RefCell::default(),
         }
@@ -58,6 +61,7 @@ impl Queue {
             expiry_ms: rng.random_bool(0.25).then(|| rng.random_range(5..300)),
             key: self.has_keys.then_some(key),
             is_filtered: self.has_filter && !rule.has_name() && rng.random_bool(0.1),
+            padding_bytes: self.padding_bytes_max >> *pick(rng, &[0, 2, 7, 16]),
             rule,
         };
         let mut history = self.history.borrow_mut();
@@ -84,7 +88,8 @@ impl Queue {
         // Sometimes the client disconnects so soon that its request races with the repeat.
         let short = Duration::from_millis(me.client.rng().random_range(1..6));
         me.client.patience = if misbehaves(me, 0.08) { short } else { PATIENCE };
-        let (key, line) = (&self.key, format!("request {index} ({form:?}) {}", commands.join("; ")));
+        let shown = Vec::from_iter(commands.iter().map(|line| protocol::without_padding(line)));
+        let (key, line) = (&self.key, format!("request {index} ({form:?}) {}", shown.join("; ")));
         let fate = match form {
             Form::Bare => me.client.attempt(key, &command(&commands[0])).await,
             Form::Script => me.client.attempt(key, &protocol::script(key, index, &commands)).await,

@@ -71,7 +71,7 @@ async fn beyond_the_reserve_progress_is_refused_but_a_result_is_stored() {
 }
 
 #[tokio::test]
-async fn old_results_make_room_on_a_follower_with_a_lower_limit() {
+async fn results_move_to_disk_for_a_follower_with_a_lower_limit() {
     let cluster = start(3, ONE_SHARD).await;
     let follower = (leader_of(&cluster, "{j}").await + 1) % 3;
     let client = &mut plain(&cluster, follower).await;
@@ -84,7 +84,8 @@ async fn old_results_make_room_on_a_follower_with_a_lower_limit() {
             .await;
     }
     script(&mut connect(&cluster, follower).await, "CONFIG SET maxmemory 4mb => OK").await;
-    ask_until(client, "XJOB {j} IDS 1 0", |job| job.contains("shrunk, 1")).await;
     ask_until(client, "SET other 1", |reply| reply == "OK").await;
-    assert!(ask(client, "XJOB {j} NOTES IDS 1 59").await.contains(&result));
+    for job in [0, 59] {
+        assert!(ask(client, &format!("XJOB {{j}} NOTES IDS 1 {job}")).await.contains(&result));
+    }
 }

@@ -17,6 +17,8 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
     page.gauge("weir_data_pinned_bytes", help, &[], node.shards.pinned_bytes());
     let help = "Pinned memory that the reserve does not cover. Writes are refused when it exceeds maxmemory.";
     page.gauge("weir_data_charged_bytes", help, &[], node.shards.charged_bytes());
+    let help = "The part of that in records of ended jobs, which are removed before writes are refused.";
+    page.gauge("weir_ended_records_bytes", help, &[], node.shards.ended_record_bytes());
     for shard in node.shards.all() {
         let labels: &Labels<'_> = &[("shard", &shard.id().0)];
         let stats = shard.block_stats();

@@ -453,7 +453,8 @@ impl Command {
                         on_all(adds(Added::Entries, 1, false))
                     }
                     RecordCommand::Cancel(_) | RecordCommand::Configure(_) => on_all(Impact::Takes),
-                    RecordCommand::Submit(_) | RecordCommand::Shrink(_) => {}
+                    RecordCommand::Release(jobs) => on_all(adds(Added::Entries, jobs.len() as u64, false)),
+                    RecordCommand::Submit(_) | RecordCommand::Shrink(_) | RecordCommand::Save(_) => {}
                 },
                 DeliveryCommand::Schedule { .. }
                 | DeliveryCommand::Reschedule { .. }

@@ -10,13 +10,15 @@ pub struct Bookkeeping {
     pub index_bytes: u64,
     /// The part of `bytes` in the payloads of replayed entries.
     pub replayed_bytes: u64,
-    /// The memory of deduplication records, fired tokens and the IDs of ended jobs. It is not part of `bytes`, because it
+    /// The memory of deduplication records, fired tokens and the IDs of jobs. It is not part of `bytes`, because it
     /// counts as users' data.
     pub promised_bytes: u64,
     /// The memory of the ended job records that no other job needs. It counts as users' data too.
     pub ended_bytes: u64,
     /// The part of `ended_bytes` in notes, errors and inputs. The rest is part of `promised_bytes`.
     pub result_bytes: u64,
+    /// The memory of the notes, errors and held fields of job records that could move to disk.
+    pub offloadable_bytes: u64,
     /// The number of groups with a policy.
     pub policies: u32,
     /// The number of those that have a quota.
@@ -31,6 +33,7 @@ impl Bookkeeping {
         promised_bytes: 0,
         ended_bytes: 0,
         result_bytes: 0,
+        offloadable_bytes: 0,
         policies: 0,
         quotas: 0,
     };
@@ -46,6 +49,10 @@ impl Bookkeeping {
         self.ended_bytes = self.ended_bytes.wrapping_sub(before.ended_bytes).wrapping_add(after.ended_bytes);
         self.result_bytes =
             self.result_bytes.wrapping_sub(before.result_bytes).wrapping_add(after.result_bytes);
+        self.offloadable_bytes = self
+            .offloadable_bytes
+            .wrapping_sub(before.offloadable_bytes)
+            .wrapping_add(after.offloadable_bytes);
         self.policies = self.policies.wrapping_sub(before.policies).wrapping_add(after.policies);
         self.quotas = self.quotas.wrapping_sub(before.quotas).wrapping_add(after.quotas);
     }

@@ -36,8 +36,8 @@ pub(crate) use jobs::{Jobs, Payloads, RowPosition, Verdict, job_changes};
 pub(crate) use ledger::Ledger;
 pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
 pub(crate) use records::{
-    Ending, EntryEvent, JobRecord, Journal, Part, Pass, Phase, RecordDebris, Records, Work, merged_notes,
-    record_changes,
+    Detail, Ending, EntryEvent, JobRecord, Journal, Part, Pass, Phase, RecordDebris, Records, Work,
+    merged_notes, record_changes,
 };
 pub(crate) use retry::Claim;
 pub(crate) use scans::Scans;
@@ -107,18 +107,19 @@ impl Stream {
                 replayed_bytes: delivery.groups.replayed_bytes,
                 promised_bytes,
                 ended_bytes: self.records().map_or(0, Records::ended_bytes),
-                result_bytes: self.records().map_or(0, Records::detail_bytes),
+                result_bytes: self.records().map_or(0, Records::detail_memory_bytes),
+                offloadable_bytes: self.records().map_or(0, Records::offloadable_bytes),
                 policies: delivery.groups.policies as u32,
                 quotas: delivery.groups.quotas as u32,
             }
         })
     }
 
-    /// The memory of the deduplication records, the tokens of fired timers, and the IDs of ended jobs.
+    /// The memory of the deduplication records, the tokens of fired timers, and the job records without their details.
     pub(crate) fn promised_bytes(&self) -> u64 {
         self.idempotence.as_ref().map_or(0, |records| records.memory_bytes())
             + self.timers().map_or(0, Timers::fired_bytes)
-            + self.records().map_or(0, |records| records.ended_bytes().saturating_sub(records.detail_bytes()))
+            + self.records().map_or(0, Records::index_bytes)
     }
 
     pub(crate) fn delivery_mut(&mut self) -> &mut Delivery {

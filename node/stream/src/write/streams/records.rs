@@ -42,7 +42,8 @@ impl Machine {
         change: impl FnOnce(&mut Stream, &mut Pass) -> R,
     ) -> Option<R> {
         let (settings, rules) = (self.settings, self.rules);
-        let (mut pass, mut change, mut result) = (Pass::new(work, unit.now_ms, settings), Some(change), None);
+        let (mut pass, mut change, mut result) =
+            (Pass::new(work, unit.now_ms, settings, rules), Some(change), None);
         // An append can cause a trim, which drops jobs, which releases others. The limits of the pass end that.
         loop {
             let (trimmed, has_events) = self.keyspace.change_stream(key, |stream| {

@@ -53,6 +53,10 @@ impl Machine {
             for (number, notes) in latest {
                 stream.records_mut().set_notes(number, notes);
             }
+            // A job that has ended gives way first, so the records first follow any other action.
+            if !noted.is_empty() && settle.action == SettleAction::Renew && rules.has(Rule::DetailsOnDisk) {
+                stream.records_mut().limit_inline_details();
+            }
             let changed = report(unit, settle, &verdicts);
             (verdicts, changed)
         });

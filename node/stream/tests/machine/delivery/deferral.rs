@@ -20,6 +20,7 @@ const BUDGET: Budget = Budget {
     results_elsewhere: 0,
     bookkeeping_cap: i64::MAX,
     pool_cap: u64::MAX,
+    left_on_followers: u64::MAX,
     groups: 1,
     concurrent_groups: 1,
 };

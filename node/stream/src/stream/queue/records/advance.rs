@@ -3,7 +3,8 @@
 use super::journal::EntryEvent;
 use super::record::{Ending, JobRecord, Part, Phase};
 use super::table::{Index, Records};
-use crate::command::Settings;
+use crate::base::varint::strings;
+use crate::command::{Rule, Rules, Settings};
 use crate::stream::queue::ranges::{ALL_IDS, IdRange};
 use crate::stream::{Group, JobState, Stream};
 use alloc::vec::Vec;
@@ -38,6 +39,7 @@ pub(crate) enum Work {
 pub(crate) struct Pass {
     pub(super) now_ms: u64,
     settings: Settings,
+    pub(super) rules: Rules,
     work: Work,
     steps: usize,
     appends_left: usize,
@@ -51,7 +53,7 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    pub(crate) fn new(work: Work, now_ms: u64, settings: Settings) -> Pass {
+    pub(crate) fn new(work: Work, now_ms: u64, settings: Settings, rules: Rules) -> Pass {
         let (steps, appends_left) = match work {
             Work::Sweep { limit, .. } => (limit.max(SWEEP_STEPS_MIN), limit),
             Work::Changes | Work::Expiries => (STEPS_MAX, APPENDS_MAX),
@@ -60,6 +62,7 @@ impl Pass {
         Pass {
             now_ms,
             settings,
+            rules,
             work,
             steps,
             appends_left,
@@ -73,14 +76,19 @@ impl Pass {
     fn may_append(&self) -> bool {
         self.appends_left > 0 && self.appended_bytes < APPENDED_BYTES_MAX
     }
+
+    /// Whether the job is held and ready, and the pass has room for it.
+    pub(super) fn may_release(&self, record: &JobRecord) -> bool {
+        record.is_scheduled() && record.head.due_ms <= self.now_ms && self.may_append()
+    }
 }
 
 impl Records {
     /// When a sweep next has work to do.
     pub(crate) fn next_sweep_ms(&self) -> Option<u64> {
         let is_behind = self.header.unchecked.is_some() || self.index(Index::Closing).len() > 0;
-        let timed =
-            [self.first_ms(Index::Scheduled), self.first_ms(Index::Expiries), self.next_retention_ms()];
+        let scheduled = self.first_ms(Index::Scheduled).filter(|_| self.next_release_ms().is_none());
+        let timed = [scheduled, self.first_ms(Index::Expiries), self.next_retention_ms()];
         if is_behind { Some(0) } else { timed.into_iter().flatten().min() }
     }
 
@@ -102,6 +110,11 @@ impl Records {
     /// Whether a claim must leave the pending row of a deleted entry alone, because its job may still be running.
     pub(crate) fn may_be_running(&self, (name, group): (&[u8], &Group), id: EntryId, is_idle: bool) -> bool {
         (!is_idle || group.lease_ms().is_some()) && self.of_entry(name, id).is_some() && group.is_running(id)
+    }
+
+    /// Whether the first job that is due waits for the leader, and all others wait behind it.
+    fn awaits_release(&self, now_ms: u64) -> bool {
+        self.next_release_ms().is_some_and(|due_ms| due_ms <= now_ms)
     }
 
     fn first_due(&self, index: Index, now_ms: u64) -> Option<u64> {
@@ -187,7 +200,7 @@ impl Stream {
         // A job can end as soon as it is released, and then releases others.
         loop {
             self.records_mut().close(&mut pass.steps, &mut pass.unblocked);
-            if is_sweep && pass.may_append() {
+            if is_sweep && pass.may_append() && !self.records_mut().awaits_release(now_ms) {
                 pass.unblocked.extend(self.records_mut().first_due(Index::Scheduled, now_ms));
             }
             if pass.unblocked.is_empty() {
@@ -201,6 +214,9 @@ impl Stream {
         records.keep_bytes(now_ms, limit);
         if is_sweep {
             records.keep_duration(now_ms, limit);
+        }
+        if pass.rules.has(Rule::DetailsOnDisk) {
+            records.limit_inline_details();
         }
         if pass.work != Work::Changes {
             pass.steps = 0;
@@ -247,9 +263,16 @@ impl Stream {
         });
     }
 
-    fn end(&mut self, number: u64, ending: Ending, error: Option<Bytes>, pass: &mut Pass) {
-        let successor =
-            self.records_mut().end(number, ending, error.as_deref().unwrap_or_default(), pass.now_ms);
+    pub(super) fn end(&mut self, number: u64, ending: Ending, error: Option<Bytes>, pass: &mut Pass) {
+        let head = || self.record(number).map(|record| &record.head);
+        let may_rerun = pass.rules.has(Rule::RecordsOutlastReruns)
+            && match ending {
+                Ending::Dead => head().is_some_and(|head| head.input_count > 0 || head.expires_ms > 0),
+                Ending::Dropped => head().is_some_and(|head| self.entries.has(head.entry)),
+                Ending::Done | Ending::Cancelled | Ending::Expired => false,
+            };
+        let error = error.as_deref().unwrap_or_default();
+        let successor = self.records_mut().end(number, (ending, may_rerun), error, pass.now_ms);
         pass.unblocked.extend(successor);
     }
 
@@ -307,6 +330,9 @@ impl Stream {
         match record.head.phase {
             Phase::Held { .. } => return self.end(number, ending, None, pass),
             Phase::Queued | Phase::Expiring => {}
+            Phase::Ended { .. } if record.is_skipped() => {
+                return self.withdraw_skipped(number, record.head.entry, pass);
+            }
             Phase::Cancelling | Phase::Ended { .. } | Phase::Alias(_) => return,
         }
         let id = record.head.entry;
@@ -331,12 +357,29 @@ impl Stream {
         }
     }
 
-    /// Appends a held job if it is ready. Beyond the limits of `pass`, it stays scheduled for the next sweep.
+    /// Deletes the entry of a job that has been dropped, so that moving its group back cannot run it.
+    fn withdraw_skipped(&mut self, number: u64, entry: EntryId, pass: &mut Pass) {
+        self.records_mut().update(number, |record| record.set_may_rerun(false));
+        if self.entries.delete(entry) {
+            pass.deleted.push(entry);
+        }
+    }
+
+    /// Appends a held job if it is ready. Beyond the limits of `pass`, it stays scheduled for the next sweep. If its
+    /// fields or those of the first due job are in the detail store, it stays scheduled for the leader.
     fn append_if_ready(&mut self, number: u64, pass: &mut Pass) {
-        let is_ready = |record: &&JobRecord| record.is_scheduled() && record.head.due_ms <= pass.now_ms;
-        let Some(record) = self.record(number).filter(is_ready).filter(|_| pass.may_append()).cloned() else {
+        let Some(records) = self.records().filter(|records| !records.awaits_release(pass.now_ms)) else {
             return;
         };
+        let is_ready = |record: &&JobRecord| pass.may_release(record) && !record.has_stored_fields();
+        if let Some(record) = records.get(number).filter(is_ready).cloned() {
+            self.append_held(number, record.part(Part::Fields), pass);
+        }
+    }
+
+    /// Appends a held job that is ready. `fields` is its [`Part::Fields`].
+    pub(super) fn append_held(&mut self, number: u64, fields: &[u8], pass: &mut Pass) {
+        let Some(record) = self.record(number).cloned() else { return };
         pass.appends_left -= 1;
         if record.has_expired(pass.now_ms) {
             return self.end(number, Ending::Expired, None, pass);
@@ -348,8 +391,8 @@ impl Stream {
             (record.head.phase, record.head.entry) = (Phase::Queued, entry);
             record.set_parts(&[(Part::Fields, &[])]);
         });
-        pass.appended_bytes += record.part(Part::Fields).len();
-        self.append_job((number, entry), record.part(Part::Group), &Vec::from_iter(record.fields()), pass);
+        pass.appended_bytes += fields.len();
+        self.append_job((number, entry), record.part(Part::Group), &Vec::from_iter(strings(fields)), pass);
     }
 
     pub(super) fn next_entry_id(&self, now_ms: u64) -> Option<EntryId> {

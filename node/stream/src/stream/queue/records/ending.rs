@@ -17,7 +17,13 @@ impl JobRecord {
 impl Records {
     /// Ends an unfinished job, which frees its name. No job ends in any other way. Returns the job that has waited for
     /// the name, if any.
-    pub(super) fn end(&mut self, number: u64, ending: Ending, error: &[u8], now_ms: u64) -> Option<u64> {
+    pub(super) fn end(
+        &mut self,
+        number: u64,
+        (ending, may_rerun): (Ending, bool),
+        error: &[u8],
+        now_ms: u64,
+    ) -> Option<u64> {
         let record = self.get(number).filter(|record| record.is_held() || record.is_queued())?;
         let successor = self.named(record.part(Part::Name), true).filter(|held| *held != number);
         let ending = match (record.head.phase, ending) {
@@ -28,8 +34,9 @@ impl Records {
         self.update(number, |record| {
             let head = &mut record.head;
             let notify_from = if head.is_pinned { 0 } else { ALL_NOTIFIED };
-            head.phase =
-                Phase::Ended { ending, pins_inputs: head.input_count > 0, is_shrunk: false, notify_from };
+            let pins_inputs = head.input_count > 0;
+            let may_rerun = may_rerun && matches!(ending, Ending::Dead | Ending::Dropped);
+            head.phase = Phase::Ended { ending, pins_inputs, is_shrunk: false, notify_from, may_rerun };
             (head.ended_ms, head.kept_ms) = (now_ms, now_ms);
             record.set_parts(&[(Part::Fields, &[]), (Part::Error, error)]);
         });
@@ -52,7 +59,9 @@ impl Records {
     pub(super) fn close(&mut self, steps: &mut usize, unblocked: &mut Vec<u64>) {
         while let Some([.., number]) = self.index(Index::Closing).first().filter(|_| *steps > 0) {
             let notified = self.notify_dependents(number, *steps, unblocked);
-            *steps = steps.saturating_sub(1 + notified + self.unpin_inputs(number));
+            let awaits_replay = self.get(number).is_some_and(JobRecord::awaits_replay);
+            let unpinned = if awaits_replay { 0 } else { self.unpin_inputs(number) };
+            *steps = steps.saturating_sub(1 + notified + unpinned);
         }
     }
 
@@ -88,10 +97,12 @@ impl Records {
         }
     }
 
-    /// Lets the inputs of an ended job be evicted, and returns their number. A dead job's inputs are kept as long as it is.
-    fn unpin_inputs(&mut self, number: u64) -> usize {
+    /// Lets the inputs of an ended job be evicted, and returns their number. Below format level 10, those of a dead job
+    /// join its class of retention instead of staying pinned.
+    pub(super) fn unpin_inputs(&mut self, number: u64) -> usize {
         let Some(record) = self.get(number).filter(|record| record.pins_inputs()) else { return 0 };
-        let (inputs, died_ms) = (record.distinct_inputs(), record.is_dead().then_some(record.head.ended_ms));
+        let died_ms = (record.is_dead() && !record.awaits_replay()).then_some(record.head.ended_ms);
+        let inputs = record.distinct_inputs();
         self.update(number, |record| {
             if let Phase::Ended { pins_inputs, .. } = &mut record.head.phase {
                 *pins_inputs = false;

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `record` | one record and its packed strings |
 //! | `table` | stores the records, and derives every index from them |
+//! | `details` | moves large values out of the records, so that they can leave memory |
+//! | `release` | appends the held jobs whose fields have moved |
 //! | `rows` | serialization |
 //! | `journal` | collects what a group does to its entries |
 //! | `ending` | ends and reopens a record, and updates the jobs that depend on it |
@@ -13,9 +15,11 @@
 //! | `validate` | checks the invariants |
 
 mod advance;
+mod details;
 mod ending;
 mod journal;
 mod record;
+mod release;
 mod retention;
 mod rows;
 mod submit;
@@ -25,6 +29,7 @@ mod validate;
 pub use table::RecordStats;
 
 pub(crate) use advance::{Pass, Work};
+pub(crate) use details::Detail;
 pub(crate) use journal::{EntryEvent, Journal};
 pub(crate) use record::{Ending, JobRecord, Part, Phase, merged_notes};
 pub(crate) use rows::record_changes;

@@ -1,6 +1,7 @@
 //! One job record. The order of variants, fields and parts is part of format level 9.
 
-use crate::base::varint;
+use super::details::{Detail, Link};
+use crate::base::varint::{self, strings};
 use crate::command::{NOTE_BYTES_MAX, NOTES_MAX, Note};
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::iter::from_fn;
@@ -10,7 +11,7 @@ use triomphe::Arc;
 use weir_types::EntryId;
 
 /// The memory of a record and its index rows, without its strings. JOBS-BYTES counts it, so it is part of the format.
-const RECORD_BYTES: u64 = 168;
+pub(super) const RECORD_BYTES: u64 = 168;
 /// The index row that links a job to one of its inputs.
 const EDGE_BYTES: u64 = 8;
 
@@ -61,6 +62,10 @@ pub(crate) enum Phase {
         is_shrunk: bool,
         /// The dependents from this number on still count the job as unfinished. [`ALL_NOTIFIED`] if none does.
         notify_from: u64,
+        /// Whether the record is still needed if the job runs again, from format level 10. A dead job then keeps its
+        /// inputs and its expiry for a replay. A dropped one still has its entry, which it must be able to withdraw.
+        #[serde(skip)]
+        may_rerun: bool,
     },
     /// The ID of a submission that was merged into the record with this number.
     Alias(u64),
@@ -90,7 +95,7 @@ pub(crate) struct Head {
 }
 
 /// The strings of a record, in the order in which they are stored.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Part {
     Id,
     Group,
@@ -103,9 +108,29 @@ pub(crate) enum Part {
     Error,
     /// Names and values, ordered by name.
     Notes,
+    /// A [`Link`] for each value that has left the other parts. It is omitted if empty, as it is below format level 10.
+    Links,
 }
 
-const PARTS: usize = Part::Notes as usize + 1;
+const PARTS: usize = Part::Links as usize + 1;
+
+/// The strings of a record, by [`Part`].
+pub(super) struct Parts<'a>([&'a [u8]; PARTS]);
+
+impl<'a> Parts<'a> {
+    fn of(mut text: &'a [u8]) -> Parts<'a> {
+        Parts(core::array::from_fn(|_| varint::try_take_str(&mut text).unwrap_or_default()))
+    }
+
+    pub(super) fn get(&self, part: Part) -> &'a [u8] {
+        self.0[part as usize]
+    }
+
+    fn pack(&self) -> Arc<[u8]> {
+        let count = if self.get(Part::Links).is_empty() { PARTS - 1 } else { PARTS };
+        packed(&self.0[..count]).as_slice().into()
+    }
+}
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct JobRecord {
@@ -115,16 +140,24 @@ pub(crate) struct JobRecord {
 }
 
 impl JobRecord {
-    pub(super) fn new(head: Head, parts: &[(Part, &[u8])]) -> JobRecord {
-        JobRecord { head, text: with_parts(&[], parts) }
+    pub(super) fn new(head: Head, values: &[(Part, &[u8])]) -> JobRecord {
+        let mut parts = Parts([&[]; PARTS]);
+        values.iter().for_each(|(part, value)| parts.0[*part as usize] = value);
+        JobRecord { head, text: parts.pack() }
     }
 
     /// Returns `None` unless `text` consists of all parts, and they fit `head`.
     pub(super) fn checked(head: Head, text: &[u8]) -> Option<JobRecord> {
-        let record = (count_strings(text)? == PARTS).then(|| JobRecord { head, text: text.into() })?;
+        let parts = Parts::of(text);
+        let links = Link::checked(parts.get(Part::Links))?;
         let (fields, notes) =
-            (count_strings(record.part(Part::Fields))?, count_strings(record.part(Part::Notes))?);
-        (fields.is_multiple_of(2) && notes.is_multiple_of(2) && record.is_held() == (fields > 0))
+            (count_strings(parts.get(Part::Fields))?, count_strings(parts.get(Part::Notes))?);
+        let has_fields = fields > 0 || links.iter().any(|link| link.part == Part::Fields);
+        let record = JobRecord { head, text: text.into() };
+        (count_strings(text)? == PARTS - usize::from(links.is_empty())
+            && fields.is_multiple_of(2)
+            && notes.is_multiple_of(2)
+            && record.is_held() == has_fields)
             .then_some(record)
     }
 
@@ -132,28 +165,75 @@ impl JobRecord {
         strings(&self.text).nth(part as usize).unwrap_or_default()
     }
 
-    pub(super) fn set_parts(&mut self, parts: &[(Part, &[u8])]) {
-        if parts.iter().any(|(part, value)| self.part(*part) != *value) {
-            self.text = with_parts(&self.text, parts);
+    pub(super) fn parts(&self) -> Parts<'_> {
+        Parts::of(&self.text)
+    }
+
+    pub(super) fn links(&self) -> impl Iterator<Item = Link<'_>> {
+        Link::all(self.part(Part::Links))
+    }
+
+    /// Replaces whole parts, including those of their values that are in the detail store.
+    pub(super) fn set_parts(&mut self, values: &[(Part, &[u8])]) {
+        self.rewrite(values, |link| values.iter().all(|(part, _)| *part != link.part));
+    }
+
+    /// Sets notes that [`JobRecord::has_room_for`] has accepted.
+    pub(super) fn set_notes(&mut self, notes: &[Note]) {
+        if let Some(all) = merged_notes(self.part(Part::Notes), notes) {
+            self.rewrite(&[(Part::Notes, &all)], |link| !notes.iter().any(|(name, _)| link.is_note(name)));
         }
     }
 
-    pub(crate) fn fields(&self) -> impl Iterator<Item = &[u8]> {
-        strings(self.part(Part::Fields))
+    /// Replaces the strings of some parts, and removes the links that `keeps` rejects.
+    pub(super) fn rewrite(&mut self, values: &[(Part, &[u8])], keeps: impl Fn(&Link<'_>) -> bool) {
+        let (old, mut links) = (self.parts(), Vec::new());
+        Link::all(old.get(Part::Links)).filter(keeps).for_each(|link| link.put(&mut links));
+        let mut new = Parts(old.0);
+        new.0[Part::Links as usize] = &links;
+        values.iter().for_each(|(part, value)| new.0[*part as usize] = value);
+        if new.0 != old.0 {
+            self.text = new.pack();
+        }
     }
 
-    pub(crate) fn notes(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        pairs(self.part(Part::Notes))
+    /// The value of [`Part::Fields`] or [`Part::Error`].
+    pub(crate) fn detail(&self, part: Part) -> Detail<'_> {
+        let parts = self.parts();
+        let link = Link::all(parts.get(Part::Links)).find(|link| link.part == part);
+        link.map_or(Detail::Inline(parts.get(part)), Detail::Stored)
+    }
+
+    /// The notes, ordered by name.
+    pub(crate) fn notes(&self) -> Vec<(&[u8], Detail<'_>)> {
+        let mut notes = Vec::from_iter(self.unordered_notes());
+        notes.sort_by_key(|(name, _)| *name);
+        notes
+    }
+
+    fn unordered_notes(&self) -> impl Iterator<Item = (&[u8], Detail<'_>)> {
+        let parts = self.parts();
+        let inline = pairs(parts.get(Part::Notes)).map(|(name, value)| (name, Detail::Inline(value)));
+        let stored = Link::all(parts.get(Part::Links)).filter(|link| link.part == Part::Notes);
+        inline.chain(stored.map(|link| (link.label, Detail::Stored(link))))
     }
 
     /// Whether the notes stay within their limits if `new` is set. A single note, as in a batch, copies nothing.
     pub(crate) fn has_room_for(&self, new: &[Note]) -> bool {
-        let [(name, value)] = new else { return merged_notes(self.part(Part::Notes), new).is_some() };
-        let (mut count, mut bytes) = (1_usize, name.len() + value.len());
-        for (kept, text) in self.notes().filter(|(kept, _)| **kept != name[..]) {
-            count += 1;
-            bytes += kept.len() + text.len();
-        }
+        let old = self.unordered_notes().map(|(name, value)| (name, value.bytes()));
+        let add = |(count, sum): (usize, usize), (name, bytes): (&[u8], usize)| {
+            (count + 1, sum + name.len() + bytes)
+        };
+        let (count, bytes) = match new {
+            [(name, value)] => {
+                old.filter(|(kept, _)| **kept != name[..]).fold((1, name.len() + value.len()), add)
+            }
+            _ => {
+                let mut all = BTreeMap::new();
+                all.extend(old.chain(new.iter().map(|(name, value)| (&name[..], value.len()))));
+                all.into_iter().fold((0, 0), add)
+            }
+        };
         count <= NOTES_MAX && bytes <= NOTE_BYTES_MAX
     }
 
@@ -188,11 +268,33 @@ impl JobRecord {
         matches!(self.head.phase, Phase::Ended { ending: Ending::Dead, .. })
     }
 
+    /// See `may_rerun` in [`Phase::Ended`].
+    pub(super) fn may_rerun(&self) -> bool {
+        matches!(self.head.phase, Phase::Ended { may_rerun: true, .. })
+    }
+
+    pub(super) fn set_may_rerun(&mut self, value: bool) {
+        if let Phase::Ended { may_rerun, .. } = &mut self.head.phase {
+            *may_rerun = value;
+        }
+    }
+
+    /// Whether its group has passed over the job's entry, and could still be moved back to it.
+    pub(crate) fn is_skipped(&self) -> bool {
+        self.may_rerun() && !self.is_dead()
+    }
+
+    /// Whether the job is dead, and pins its inputs until its record is removed.
+    pub(super) fn awaits_replay(&self) -> bool {
+        self.may_rerun() && self.is_dead()
+    }
+
     pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
         (1..=now_ms).contains(&self.head.expires_ms)
     }
 
-    /// Whether the job keeps the records of its inputs from being evicted. That ends shortly after the job does.
+    /// Whether the job keeps the records of its inputs from being evicted. That ends shortly after the job does, unless
+    /// it [awaits a replay](JobRecord::awaits_replay).
     pub(super) fn pins_inputs(&self) -> bool {
         self.head.input_count > 0 && !matches!(self.head.phase, Phase::Ended { pins_inputs: false, .. })
     }
@@ -208,11 +310,7 @@ impl JobRecord {
     }
 }
 
-fn strings(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
-    from_fn(move || varint::try_take_str(&mut packed))
-}
-
-fn pairs(packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub(super) fn pairs(packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut all = strings(packed);
     from_fn(move || all.next().zip(all.next()))
 }
@@ -230,12 +328,6 @@ pub(super) fn packed(strings: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut out = Vec::with_capacity(strings.iter().map(|one| varint::str_len(one.as_ref())).sum());
     strings.iter().for_each(|one| varint::put_str(&mut out, one.as_ref()));
     out
-}
-
-fn with_parts(mut text: &[u8], changes: &[(Part, &[u8])]) -> Arc<[u8]> {
-    let mut parts: [&[u8]; PARTS] = core::array::from_fn(|_| varint::take_str(&mut text));
-    changes.iter().for_each(|(part, value)| parts[*part as usize] = value);
-    packed(&parts).as_slice().into()
 }
 
 /// The [`Part::Notes`] that results from setting `new` in `old`, or `None` if it would exceed the limits.

@@ -1,25 +1,29 @@
 //! Shrinks and removes ended records. The constants are part of format level 9.
 //!
-//! There are two classes: 1 for dead jobs and their inputs, and 0 for all others. When space is short, the class that
-//! holds more gives way, so that neither failures nor successes can displace the other kind.
+//! Class 1 has dead jobs, and class 0 all others. When space is short, the class that holds more gives way, so that
+//! neither failures nor successes can displace the other kind.
+//!
+//! From format level 10, [`RERUN_CLASS`] has the records that a replay or a rewind depends on. JOBS-BYTES shrinks them but
+//! does not remove them. Below that level, the inputs of dead jobs are in class 1.
 
-use super::record::Phase;
-use super::table::{Index, Records};
+use super::record::{Phase, RECORD_BYTES};
+use super::table::{CLASSES, Index, RERUN_CLASS, Records};
 use alloc::vec::Vec;
 
 const DURATION_S_DEFAULT: u32 = 86_400;
 const BYTES_DEFAULT: u64 = 64 << 20;
 /// How many times JOBS-DURATION each class is kept.
-const DURATIONS: [u64; 2] = [1, 14];
+const DURATIONS: [u64; CLASSES] = [1, 14, 14];
 /// How long an ID and its state are kept in any case.
 const KEPT_MS_MIN: u64 = 100_000;
-/// [`Records::free`] removes this much of the old records even if it may shrink none.
+/// How much of the old records [`Records::forget`] removes, and [`Records::free`] even if it may shrink none.
 const EVICTED_BYTES_MIN: u64 = 256 << 10;
 /// Sweeps for retention are this far apart, so that a busy stream does not need one every millisecond.
 const SWEEP_EVERY_MS: u64 = 250;
 
-fn larger_class(bytes: [u64; 2]) -> usize {
-    usize::from(bytes[1] > bytes[0])
+/// The first of the classes that hold most.
+fn largest_class(bytes: &[u64]) -> usize {
+    (1..bytes.len()).fold(0, |largest, class| if bytes[class] > bytes[largest] { class } else { largest })
 }
 
 impl Records {
@@ -40,12 +44,37 @@ impl Records {
 
     /// The memory of the aliases, and of the ended records that no unfinished job needs.
     pub(crate) fn ended_bytes(&self) -> u64 {
-        self.evictable_bytes.iter().sum()
+        self.sizes.evictable.iter().sum::<u64>() - self.sizes.evictable_stored + self.replay_input_bytes()
     }
 
     /// The part of [`Records::ended_bytes`] that can be freed at once.
+    pub(crate) fn detail_memory_bytes(&self) -> u64 {
+        self.detail_bytes() - self.sizes.evictable_stored
+    }
+
+    /// The notes, errors and inputs of those records, in memory or on disk.
     pub(crate) fn detail_bytes(&self) -> u64 {
-        self.detailed_bytes.iter().sum()
+        self.sizes.detailed.iter().sum()
+    }
+
+    /// The memory that neither shrinking nor offloading can free, at most.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        self.sizes.bytes - self.detail_memory_bytes().max(self.sizes.movable)
+    }
+
+    /// An estimate of the memory that only dead jobs pin. They may share their inputs, which limits it.
+    fn replay_input_bytes(&self) -> u64 {
+        if self.sizes.replay_inputs == 0 {
+            return 0;
+        }
+        let evictable: u64 = self.sizes.evictable.iter().sum();
+        (self.sizes.replay_inputs * RECORD_BYTES)
+            .min(self.sizes.bytes + self.sizes.evictable_stored - evictable)
+    }
+
+    /// When a job last ended, as far as the records still tell.
+    pub(crate) fn last_ending_ms(&self) -> Option<u64> {
+        self.index(Index::Ended).last().map(|[_, ended_ms, _]| ended_ms)
     }
 
     /// The first record of a class, with the time at which it will have been kept for `age_ms`.
@@ -62,7 +91,18 @@ impl Records {
 
     /// The next record to remove for space, with the time from which that is allowed.
     fn next_to_evict(&self) -> Option<(u64, u64)> {
-        self.oldest(Index::Evictable, larger_class(self.evictable_bytes), KEPT_MS_MIN)
+        self.oldest(Index::Evictable, largest_class(&self.sizes.evictable[..RERUN_CLASS]), KEPT_MS_MIN)
+    }
+
+    /// Like [`Records::next_to_evict`]. With `ends_reruns`, [`RERUN_CLASS`] gives way too if it holds most.
+    fn next_to_forget(&self, ends_reruns: bool) -> Option<(u64, u64)> {
+        let id_bytes = |class: usize| self.sizes.evictable[class] - self.sizes.detailed[class];
+        let holds_most = id_bytes(RERUN_CLASS) + self.replay_input_bytes() > id_bytes(0) + id_bytes(1);
+        let of_reruns =
+            self.oldest(Index::Evictable, RERUN_CLASS, KEPT_MS_MIN).filter(|_| ends_reruns && holds_most);
+        of_reruns.or_else(|| {
+            self.oldest(Index::Evictable, largest_class(&[id_bytes(0), id_bytes(1)]), KEPT_MS_MIN)
+        })
     }
 
     /// When [`Records::free`] can next remove a whole record.
@@ -70,15 +110,21 @@ impl Records {
         self.next_to_evict().map(|(at_ms, _)| at_ms)
     }
 
+    /// When [`Records::forget`] can next remove one.
+    pub(crate) fn forgettable_at_ms(&self, ends_reruns: bool) -> Option<u64> {
+        self.next_to_forget(ends_reruns).map(|(at_ms, _)| at_ms)
+    }
+
     /// The record of [`Index::Evictable`] or [`Index::Detailed`] whose time there ends first, with that time.
     fn next_to_age(&self, index: Index) -> Option<(u64, u64)> {
         let least_ms = if index == Index::Evictable { KEPT_MS_MIN } else { 0 };
         let age_ms = |class: usize| (u64::from(self.duration_s()) * 1000 * DURATIONS[class]).max(least_ms);
-        [0, 1].into_iter().filter_map(|class| self.oldest(index, class, age_ms(class))).min()
+        (0..CLASSES).filter_map(|class| self.oldest(index, class, age_ms(class))).min()
     }
 
     fn exceeds_bytes(&self) -> bool {
-        self.ended_bytes() > self.bytes_max()
+        let bounded: u64 = self.sizes.evictable[..RERUN_CLASS].iter().sum();
+        bounded + self.sizes.detailed[RERUN_CLASS] > self.bytes_max()
     }
 
     /// Details may always use half of JOBS-BYTES. Otherwise, the IDs of a fast queue would leave no room for any result.
@@ -107,14 +153,15 @@ impl Records {
     }
 
     /// Applies JOBS-DURATION to up to `limit` records.
-    pub(super) fn keep_duration(&mut self, now_ms: u64, limit: usize) {
-        for _ in 0..limit {
+    pub(super) fn keep_duration(&mut self, now_ms: u64, mut limit: usize) {
+        while limit > 0 {
+            limit -= 1;
             let due = |index| self.next_to_age(index).filter(|(at_ms, _)| *at_ms <= now_ms);
             match (due(Index::Evictable), due(Index::Detailed)) {
                 (Some((_, number)), _) if self.is_live_alias(number) => {
                     self.update(number, |alias| alias.head.kept_ms = now_ms);
                 }
-                (Some((_, number)), _) => self.remove(number),
+                (Some((_, number)), _) => limit = limit.saturating_sub(self.unpin_and_remove(number)),
                 (None, Some((_, number))) => self.shrink(number),
                 (None, None) => return,
             }
@@ -126,19 +173,51 @@ impl Records {
         matches!(phase, Some(Phase::Alias(target)) if self.get(target).is_some())
     }
 
-    /// Removes the records that are old enough, and then shrinks others until about `bytes` are free. Changes at most
+    /// Removes an evictable record. Returns the number of inputs that it has pinned.
+    fn unpin_and_remove(&mut self, number: u64) -> usize {
+        let unpinned = self.unpin_inputs(number);
+        self.remove(number);
+        unpinned
+    }
+
+    /// Shrinks the oldest records until about `bytes` are free, in memory or on disk. Changes at most `limit` records,
+    /// and returns how much it has freed.
+    pub(crate) fn drop_details(&mut self, bytes: u64, limit: usize) -> u64 {
+        let before = self.detail_bytes();
+        for _ in 0..limit {
+            if before - self.detail_bytes() >= bytes || !self.shrink_oldest() {
+                break;
+            }
+        }
+        before - self.detail_bytes()
+    }
+
+    /// Removes some of the records that are old enough, in about `limit` steps. Returns the memory that it has freed.
+    pub(crate) fn forget(&mut self, ends_reruns: bool, now_ms: u64, mut limit: usize) -> u64 {
+        let before = self.sizes.bytes;
+        while limit > 0
+            && before - self.sizes.bytes < EVICTED_BYTES_MIN
+            && let Some((_, number)) = self.next_to_forget(ends_reruns).filter(|(at_ms, _)| *at_ms <= now_ms)
+        {
+            limit = limit.saturating_sub(1 + self.unpin_and_remove(number));
+        }
+        before - self.sizes.bytes
+    }
+
+    /// Below format level 10: removes the records that are old enough, and then shrinks others until about `bytes` are free. Changes at most
     /// `limit` records, and returns how much it has freed.
     pub(crate) fn free(&mut self, bytes: u64, now_ms: u64, limit: usize) -> u64 {
-        let before = self.ended_bytes();
+        let evictable_bytes = |records: &Records| records.sizes.evictable.iter().sum::<u64>();
+        let before = evictable_bytes(self);
         for _ in 0..limit {
-            let freed = before - self.ended_bytes();
+            let freed = before - evictable_bytes(self);
             if !(freed < bytes.max(EVICTED_BYTES_MIN) && self.evict(now_ms)
                 || freed < bytes && self.shrink_oldest())
             {
                 break;
             }
         }
-        before - self.ended_bytes()
+        before - evictable_bytes(self)
     }
 
     fn evict(&mut self, now_ms: u64) -> bool {
@@ -147,7 +226,7 @@ impl Records {
     }
 
     fn shrink_oldest(&mut self) -> bool {
-        let next = self.oldest(Index::Detailed, larger_class(self.detailed_bytes), 0);
+        let next = self.oldest(Index::Detailed, largest_class(&self.sizes.detailed), 0);
         next.inspect(|(_, number)| self.shrink(*number)).is_some()
     }
 

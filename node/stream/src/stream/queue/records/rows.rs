@@ -1,6 +1,7 @@
 //! Converts records to and from the rows of snapshots and fragments.
 //!
 //! Row 0 is the header in postcard's encoding. Any other row is a record's head in that encoding, followed by its parts.
+//! A record that needs format level 10 starts with two more bytes: [`RecordRow::LEVEL_10`], and 1 if its job may run again.
 
 use super::record::{JobRecord, Part};
 use super::table::{Header, Records};
@@ -12,19 +13,37 @@ use serde::Serialize;
 
 const HEADER: u64 = 0;
 
-fn encode(head: &impl Serialize, text: &[u8]) -> Bytes {
-    let mut out =
-        postcard::to_extend(head, Vec::with_capacity(64 + text.len())).expect("numbers can be encoded");
+fn encode(prefix: &[u8], head: &impl Serialize, text: &[u8]) -> Bytes {
+    let mut out = Vec::with_capacity(64 + text.len());
+    out.extend_from_slice(prefix);
+    let mut out = postcard::to_extend(head, out).expect("numbers can be encoded");
     out.extend_from_slice(text);
     out.into()
 }
 
+fn encode_record(record: &JobRecord) -> Bytes {
+    let prefix = [RecordRow::LEVEL_10, record.may_rerun().into()];
+    let is_level_10 = record.may_rerun() || record.links().next().is_some();
+    encode(if is_level_10 { &prefix } else { &[] }, &record.head, &record.text)
+}
+
+fn decode_record(value: &[u8]) -> Option<JobRecord> {
+    let (may_rerun, rest) = match value {
+        [RecordRow::LEVEL_10, flag @ 0..=1, rest @ ..] => (*flag == 1, rest),
+        _ => (false, value),
+    };
+    let (head, text) = postcard::take_from_bytes(rest).ok()?;
+    let mut record = JobRecord::checked(head, text)?;
+    record.set_may_rerun(may_rerun);
+    Some(record)
+}
+
 fn header_row(header: Option<Header>) -> RecordRow {
-    RecordRow { number: HEADER, value: header.map(|header| encode(&header, &[])) }
+    RecordRow { number: HEADER, value: header.map(|header| encode(&[], &header, &[])) }
 }
 
 fn record_row(number: u64, record: Option<&JobRecord>) -> RecordRow {
-    RecordRow { number, value: record.map(|record| encode(&record.head, &record.text)) }
+    RecordRow { number, value: record.map(encode_record) }
 }
 
 /// The rows that turn `old` into `new`.
@@ -51,20 +70,20 @@ impl Records {
         match (row.number, &row.value) {
             (HEADER, None) => self.header = Header::default(),
             (HEADER, Some(value)) => self.header = postcard::from_bytes(value).ok()?,
-            (number, None) => self.remove(number),
+            (number, None) => self.remove_row(number),
             (number, Some(value)) => {
-                let (head, text) = postcard::take_from_bytes(value).ok()?;
-                let new = JobRecord::checked(head, text)?;
+                let new = decode_record(value)?;
                 let is_same_job = |old: &JobRecord| {
                     [Part::Id, Part::Group, Part::Inputs]
                         .into_iter()
                         .all(|part| old.part(part) == new.part(part))
                 };
                 if self.get(number).is_some_and(is_same_job) {
-                    return self.update(number, |old| *old = new);
+                    self.replace_row(number, new);
+                } else {
+                    self.remove_row(number);
+                    self.insert(number, new);
                 }
-                self.remove(number);
-                self.insert(number, new);
             }
         }
         Some(())

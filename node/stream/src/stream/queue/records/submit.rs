@@ -85,7 +85,6 @@ impl Stream {
         submit: &Xsubmit,
         inputs: &[u64],
         notes: &[u8],
-        rules: Rules,
         pass: &mut Pass,
     ) -> Option<u64> {
         let (now_ms, name) = (pass.now_ms, submit.name());
@@ -97,7 +96,7 @@ impl Stream {
         }
         let next_entry = self.next_entry_id(now_ms);
         let records = self.records_mut();
-        if let Some(target) = records.merge_target(submit, &name, rules) {
+        if let Some(target) = records.merge_target(submit, &name, pass.rules) {
             records.merge(target, submit, notes, now_ms);
             pass.unblocked.push(target);
             return Some(target);

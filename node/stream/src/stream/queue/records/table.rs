@@ -3,13 +3,13 @@
 //! Every index row follows from one record alone, so a copy can load the records in any order.
 
 use super::journal::EntryEvent;
-use super::record::{ALL_NOTIFIED, JobRecord, Part, Phase, merged_notes};
+use super::record::{ALL_NOTIFIED, JobRecord, Part, Phase};
 use crate::base::{Validity, same, same_rows};
 use crate::command::{JobList, Note};
 use crate::containers::{
     CowMap, HashDebris, HashIndex, NumberDebris, NumberMap, Tuple, TupleDebris, TupleSet,
 };
-use crate::stream::Stream;
+use crate::stream::{Blocks, EntryStore, Stream};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::iter::successors;
@@ -39,6 +39,8 @@ pub(super) enum Index {
     /// Unfinished jobs in the stream, and dead ones, by entry ID.
     Queued,
     Dead,
+    /// Dropped jobs that still had their entry, by its ID.
+    Skipped,
     Cancelling,
     /// Held jobs by due time, and those that wait for other jobs.
     Scheduled,
@@ -53,9 +55,44 @@ pub(super) enum Index {
     Evictable,
     /// Those of them that can shrink.
     Detailed,
+    /// Records with values that can move to the detail store, in the order in which those are least needed in memory.
+    Movable,
 }
 
-const INDEXES: usize = Index::Detailed as usize + 1;
+const INDEXES: usize = Index::Movable as usize + 1;
+
+/// The classes of retention: see [`super::retention`].
+pub(super) const CLASSES: usize = 3;
+pub(super) const RERUN_CLASS: usize = 2;
+
+/// The size of one record, or of all.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Sizes {
+    /// The memory of the records, without the detail store.
+    pub(super) bytes: u64,
+    /// The evictable records and their details, by class. Both include the values in the detail store.
+    pub(super) evictable: [u64; CLASSES],
+    pub(super) detailed: [u64; CLASSES],
+    /// The length of those values.
+    pub(super) evictable_stored: u64,
+    /// The values that could move to the detail store.
+    pub(super) movable: u64,
+    /// The number of inputs of the evictable jobs that await a replay.
+    pub(super) replay_inputs: u64,
+}
+
+impl Sizes {
+    fn replace(&mut self, before: &Sizes, after: &Sizes) {
+        self.bytes = self.bytes + after.bytes - before.bytes;
+        for class in 0..CLASSES {
+            self.evictable[class] = self.evictable[class] + after.evictable[class] - before.evictable[class];
+            self.detailed[class] = self.detailed[class] + after.detailed[class] - before.detailed[class];
+        }
+        self.evictable_stored = self.evictable_stored + after.evictable_stored - before.evictable_stored;
+        self.movable = self.movable + after.movable - before.movable;
+        self.replay_inputs = self.replay_inputs + after.replay_inputs - before.replay_inputs;
+    }
+}
 
 /// The job records of a stream.
 ///
@@ -72,10 +109,9 @@ pub(crate) struct Records {
     edges: TupleSet,
     /// How many rows of [`Index::Queued`] and [`Index::Dead`] name each group.
     groups: CowMap<Bytes, u64>,
-    bytes: u64,
-    /// The size of the evictable records and of their details, for the ordinary class and the one that is kept long.
-    pub(super) evictable_bytes: [u64; 2],
-    pub(super) detailed_bytes: [u64; 2],
+    pub(super) sizes: Sizes,
+    /// See [`super::details`].
+    pub(crate) details: EntryStore,
     /// What has happened to the entries of records. It is empty between commands.
     pub(super) inbox: Vec<(u64, EntryEvent)>,
 }
@@ -87,30 +123,38 @@ struct Facts {
     name_hash: Option<u32>,
     follows_group: bool,
     pins_inputs: bool,
-    bytes: u64,
-    evictable_bytes: [u64; 2],
-    detailed_bytes: [u64; 2],
+    /// Whether any of its values is in the detail store.
+    has_links: bool,
+    sizes: Sizes,
 }
 
 impl Facts {
     fn of(record: &JobRecord) -> Facts {
-        let head = &record.head;
+        let (head, parts) = (&record.head, record.parts());
         let mut facts = Facts {
             follows_group: record.is_queued() || record.is_dead(),
             pins_inputs: record.pins_inputs(),
-            bytes: record.bytes(),
+            has_links: !parts.get(Part::Links).is_empty(),
+            sizes: Sizes { bytes: record.bytes(), movable: parts.movable_bytes(), ..Sizes::default() },
             ..Facts::default()
         };
         let mut set = |index: Index, is_in: bool, key| facts.keys[index as usize] = is_in.then_some(key);
         let entry = [head.entry.ms, head.entry.seq];
         let class = match head.phase {
             Phase::Ended { notify_from, .. } => {
-                let is_closing = record.pins_inputs() || notify_from != ALL_NOTIFIED;
+                let is_closing =
+                    record.pins_inputs() && !record.awaits_replay() || notify_from != ALL_NOTIFIED;
+                let can_expire = record.is_skipped() && head.expires_ms > 0;
                 set(Index::Dead, record.is_dead(), entry);
+                set(Index::Skipped, record.is_skipped(), entry);
+                set(Index::Expiries, can_expire, [0, head.expires_ms]);
                 set(Index::Closing, is_closing, [0, 0]);
                 set(Index::Ended, true, [0, head.ended_ms]);
-                (!is_closing && !head.is_pinned)
-                    .then_some(usize::from(record.is_dead() || head.has_dead_dependent))
+                let class = match record.awaits_replay() || can_expire {
+                    true => RERUN_CLASS,
+                    false => usize::from(record.is_dead() || head.has_dead_dependent),
+                };
+                (!is_closing && !head.is_pinned).then_some(class)
             }
             Phase::Alias(_) => Some(0),
             phase => {
@@ -121,15 +165,28 @@ impl Facts {
                 set(Index::Blocked, record.is_held() && !record.is_scheduled(), [0, 0]);
                 set(Index::Expiries, can_expire, [0, head.expires_ms]);
                 facts.name_hash =
-                    Some(record.part(Part::Name)).filter(|name| !name.is_empty()).map(HashIndex::hash);
+                    Some(parts.get(Part::Name)).filter(|name| !name.is_empty()).map(HashIndex::hash);
                 None
             }
         };
+        let sizes = &mut facts.sizes;
+        if sizes.movable > 0 {
+            // The notes of a job in the stream may still change, and a job that is due soon needs its fields.
+            let order = match head.phase {
+                Phase::Ended { .. } => [0, 0],
+                Phase::Held { .. } => [1, u64::MAX - head.due_ms],
+                _ => [2, 0],
+            };
+            set(Index::Movable, true, order);
+        }
         if let Some(class) = class {
-            let details: u64 = record.details().iter().map(|part| record.part(*part).len() as u64).sum();
+            let inline: usize = record.details().iter().map(|part| parts.get(*part).len()).sum();
+            sizes.evictable_stored = parts.stored_bytes();
+            sizes.detailed[class] = (inline + parts.get(Part::Links).len()) as u64 + sizes.evictable_stored;
+            sizes.evictable[class] = sizes.bytes + sizes.evictable_stored;
+            sizes.replay_inputs = if record.awaits_replay() { head.input_count.into() } else { 0 };
             set(Index::Evictable, true, [class as u64, head.kept_ms]);
-            set(Index::Detailed, details > 0, [class as u64, head.kept_ms]);
-            (facts.evictable_bytes[class], facts.detailed_bytes[class]) = (facts.bytes, details);
+            set(Index::Detailed, sizes.detailed[class] > 0, [class as u64, head.kept_ms]);
         }
         facts
     }
@@ -146,7 +203,7 @@ pub struct RecordStats {
     pub queued: u64,
     /// Ended jobs whose records are still kept.
     pub ended: u64,
-    /// The memory of all records.
+    /// The memory of all records, without the values that can be on disk.
     pub bytes: u64,
     /// How many jobs have ever ended as done, dead, cancelled, expired and dropped.
     pub totals: [u64; 5],
@@ -166,7 +223,7 @@ impl Records {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         const TABLES: u64 = 1024;
-        TABLES + self.bytes
+        TABLES + self.sizes.bytes + self.details.memory_bytes()
     }
 
     pub(crate) fn stats(&self) -> RecordStats {
@@ -174,7 +231,7 @@ impl Records {
         let [scheduled, blocked, queued, ended] =
             [Index::Scheduled, Index::Blocked, Index::Queued, Index::Ended]
                 .map(|index| self.index(index).len());
-        let (bytes, next_due_ms) = (self.bytes, self.first_ready_ms());
+        let (bytes, next_due_ms) = (self.sizes.bytes, self.first_ready_ms());
         RecordStats {
             scheduled,
             blocked,
@@ -251,9 +308,10 @@ impl Records {
         self.number_at(Index::Cancelling, entry).is_some() && self.of_entry(group, entry).is_some()
     }
 
-    /// The highest entry ID of an unfinished or dead job.
+    /// The highest entry ID of a job that is unfinished or may run again.
     pub(crate) fn last_entry(&self) -> Option<EntryId> {
-        let last = [Index::Queued, Index::Dead].map(|index| self.index(index).before([u64::MAX; 3]));
+        let last =
+            [Index::Queued, Index::Dead, Index::Skipped].map(|index| self.index(index).before([u64::MAX; 3]));
         last.into_iter().flatten().map(|[ms, seq, _]| EntryId::new(ms, seq)).max()
     }
 
@@ -303,7 +361,15 @@ impl Records {
         self.reindex(number, &Facts::default(), &facts);
     }
 
+    /// Removes a record with its values in the detail store.
     pub(super) fn remove(&mut self, number: u64) {
+        let Some(old) = self.get(number).cloned() else { return };
+        self.remove_row(number);
+        self.delete_unlinked(number, &old);
+    }
+
+    /// Like [`Records::remove`], but leaves the detail store alone.
+    pub(super) fn remove_row(&mut self, number: u64) {
         let Some(record) = self.rows.get(number) else { return };
         let facts = Facts::of(record);
         self.by_id.remove(HashIndex::hash(record.part(Part::Id)), number);
@@ -311,23 +377,30 @@ impl Records {
         self.rows.remove(number);
     }
 
-    /// Changes a record. `change` must keep its ID, its group, and the inputs that it pins.
+    /// Changes a record, and deletes the values to which it no longer links. `change` must keep its ID, its group, and
+    /// the inputs that it pins.
     pub(super) fn update<R>(&mut self, number: u64, change: impl FnOnce(&mut JobRecord) -> R) -> Option<R> {
         let record = self.rows.get_mut(number)?;
         let before = Facts::of(record);
+        let linking = before.has_links.then(|| record.clone());
         let result = change(record);
         let after = Facts::of(record);
         self.reindex(number, &before, &after);
+        linking.inspect(|old| self.delete_unlinked(number, old));
         Some(result)
+    }
+
+    /// Replaces a record with a later version of it, and leaves the detail store alone.
+    pub(super) fn replace_row(&mut self, number: u64, new: JobRecord) {
+        let Some(record) = self.rows.get_mut(number) else { return };
+        let (before, after) = (Facts::of(record), Facts::of(&new));
+        *record = new;
+        self.reindex(number, &before, &after);
     }
 
     /// Sets notes that [`JobRecord::has_room_for`] has accepted.
     pub(crate) fn set_notes(&mut self, number: u64, notes: &[Note]) {
-        self.update(number, |record| {
-            if let Some(all) = merged_notes(record.part(Part::Notes), notes) {
-                record.set_parts(&[(Part::Notes, &all[..])]);
-            }
-        });
+        self.update(number, |record| record.set_notes(notes));
     }
 
     /// Compares the indexes and totals with those of a table that is built from the rows.
@@ -341,8 +414,7 @@ impl Records {
         }
         same_rows("the index of dependents", self.edges.iter(), rebuilt.edges.iter())?;
         same_rows("the records per group", self.groups.iter(), rebuilt.groups.iter())?;
-        let sizes = |records: &Records| (records.bytes, records.evictable_bytes, records.detailed_bytes);
-        same("the size of the records", sizes(self), sizes(&rebuilt))
+        same("the size of the records", self.sizes, rebuilt.sizes)
     }
 
     fn reindex(&mut self, number: u64, before: &Facts, after: &Facts) {
@@ -356,13 +428,7 @@ impl Records {
             before.name_hash.inspect(|hash| self.by_name.remove(*hash, number));
             after.name_hash.inspect(|hash| self.by_name.insert(*hash, number));
         }
-        self.bytes = self.bytes + after.bytes - before.bytes;
-        for class in [0, 1] {
-            self.evictable_bytes[class] += after.evictable_bytes[class];
-            self.evictable_bytes[class] -= before.evictable_bytes[class];
-            self.detailed_bytes[class] += after.detailed_bytes[class];
-            self.detailed_bytes[class] -= before.detailed_bytes[class];
-        }
+        self.sizes.replace(&before.sizes, &after.sizes);
         let Some(record) = self.rows.get(number) else { return };
         if before.pins_inputs != after.pins_inputs {
             record.inputs().for_each(|input| _ = self.edges.set([input, number, 0], after.pins_inputs));
@@ -410,15 +476,16 @@ impl Stream {
         Arc::make_mut(self.delivery_mut().records.get_or_insert_default())
     }
 
-    /// Removes all records, without ending them.
-    pub(crate) fn take_records(&mut self) -> Option<RecordDebris> {
+    /// Removes all records, without ending them. Returns them, and the blocks of their detail store.
+    pub(crate) fn take_records(&mut self) -> Option<(RecordDebris, Blocks)> {
         self.records()?;
-        let Records { rows, by_id, by_name, indexes, edges, .. } =
+        let Records { rows, by_id, by_name, indexes, edges, details, .. } =
             Arc::unwrap_or_clone(self.delivery_mut().records.take()?);
-        Some(RecordDebris {
+        let debris = RecordDebris {
             rows: rows.into_debris(),
             hashes: [by_id, by_name].map(HashIndex::into_debris),
             tuples: indexes.into_iter().chain([edges]).map(TupleSet::into_debris).collect(),
-        })
+        };
+        Some((debris, details.sealed))
     }
 }

@@ -10,6 +10,7 @@ impl Stream {
         let Some(records) = self.records() else { return Ok(()) };
         require!(!records.has_events(), "the records have not followed their entries");
         records.validate_indexes()?;
+        records.validate_details()?;
         for (number, record) in records.rows.iter() {
             let validity = records
                 .validate_relations(number, record)

@@ -4,6 +4,7 @@
 //! replaces them just before the command runs.
 
 use super::recorded::{on_records, submitting, with_result, xsubmit};
+use super::records::save;
 use super::*;
 use crate::delivery::{keyed, priorities, retain_unacked, sweep};
 use crate::random::{any_command, any_id};
@@ -103,14 +104,16 @@ fn any_record_command() -> BoxedStrategy<Command> {
     let when = prop::option::weighted(0.3, (0..60i64).prop_map(ExpireWhen::In));
     let submit = (job(), when, prop::option::weighted(0.2, 1..90u64), relation)
         .prop_map(|(id, when, expire_ms, relation)| {
-            xsubmit(Xsubmit { id, when, expire_ms, relation, ..submitting("") })
+            let fields = vec![key("k"), key("x"), key("n"), id.repeat(40).into()];
+            xsubmit(Xsubmit { id, when, expire_ms, relation, fields, ..submitting("") })
         })
         .boxed();
     let noting = |guard| {
         any_settle(guard).prop_map(|command| {
             let Command::Xsettle(mut settle) = command else { panic!("{command:?}") };
             settle.receipts.truncate(1);
-            with_result(*settle, "42")
+            let result = "42".repeat(settle.receipts[0].fence as usize % 3 * 40);
+            with_result(*settle, &result)
         })
     };
     let config =
@@ -118,6 +121,9 @@ fn any_record_command() -> BoxedStrategy<Command> {
     prop_oneof![
         30 => any_queue_command(),
         3 => Just(Command::switch_rules(Rules::Level9)),
+        1 => Just(Command::switch_rules(Rules::Level10)),
+        4 => select(vec![Saving::Offload, Saving::Offload, Saving::DropDetails(99)]).prop_map(save),
+        1 => jobs().prop_map(read_jobs),
         15 => submit.clone(),
         4 => noting(false),
         2 => (noting(true), submit).prop_map(|(guard, child)| exec(vec![guard, child])),
@@ -127,6 +133,12 @@ fn any_record_command() -> BoxedStrategy<Command> {
         1 => (1..2000u64).prop_map(move |bytes| on_records(RecordCommand::Configure(config(bytes)))),
     ]
     .boxed()
+}
+
+/// XJOB in a transaction.
+fn read_jobs(ids: Vec<Key>) -> Command {
+    let query = RecordQuery::Jobs { ids, notes: true, inputs: true, fields: true };
+    Command::Exec(vec![Op::Query(Query::Delivery(DeliveryQuery::Records { key: key("s"), query }))])
 }
 
 /// Gives the group `g` of `s` a policy that allows runs, and adds and takes jobs of two keys.

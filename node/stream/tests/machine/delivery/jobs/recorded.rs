@@ -35,8 +35,7 @@ impl Shard {
     /// The values of those fields of XJOB that are in `names`, or `nil`.
     fn record_fields(&self, job: &str, names: &str) -> String {
         let query = RecordQuery::Jobs { ids: words(job), notes: true, inputs: true, fields: true };
-        let query = Query::Delivery(DeliveryQuery::Records { key: key("s"), query });
-        match &jobs_of(self.machine.query_as_logged(self.now_ms, &query))[0] {
+        match &jobs_of(self.ask_records(query))[0] {
             map @ Reply::Map(_) => values(map, names),
             _ => "nil".into(),
         }

@@ -1,14 +1,18 @@
 //! XSUBMIT, XJOB, XCANCEL and notes: the commands and helpers that their tests share.
 
 mod cancelling;
+mod details;
 mod endings;
 mod holding;
 mod notes;
+mod reruns;
 mod retention;
 mod runs;
 mod states;
 
 use super::*;
+
+const DAY_MS: u64 = 86_400_000;
 
 /// The arguments of an XSUBMIT without options for the group `g`. The entry has the fields `k x n ID`.
 fn job(name: &str) -> Xsubmit {
@@ -34,6 +38,18 @@ fn expiring(job: Xsubmit, ms: u64) -> Xsubmit {
 
 fn note(name: &str, value: &str) -> Vec<Note> {
     vec![(key(name), key(value))]
+}
+
+fn retain_jobs(jobs_duration_s: Option<u32>, jobs_bytes: Option<u64>) -> Command {
+    write_records(RecordCommand::Configure(StreamConfig {
+        jobs_duration_s,
+        jobs_bytes,
+        ..Default::default()
+    }))
+}
+
+pub(crate) fn save(saving: Saving) -> Command {
+    write_records(RecordCommand::Save(saving))
 }
 
 fn write_records(write: RecordCommand) -> Command {
@@ -63,6 +79,13 @@ impl Shard {
         shard
     }
 
+    /// Like [`Shard::with_records`], at format level 10.
+    fn with_details() -> Shard {
+        let mut shard = Shard::with_records();
+        shard.run(Command::switch_rules(Rules::Level10));
+        shard
+    }
+
     #[track_caller]
     fn add_jobs(&mut self, jobs: impl IntoIterator<Item = Xsubmit>) {
         for job in jobs {
@@ -81,8 +104,10 @@ impl Shard {
     }
 
     pub(crate) fn ask_records(&self, query: RecordQuery) -> Reply {
-        self.machine
-            .query_as_logged(self.now_ms, &Query::Delivery(DeliveryQuery::Records { key: key("s"), query }))
+        let query = Query::Delivery(DeliveryQuery::Records { key: key("s"), query });
+        let mut reply = self.machine.query_as_logged(self.now_ms, &query);
+        reply.read_cold(cold::Access::Load).unwrap();
+        reply
     }
 
     /// For each job, `nil` or the values of those fields of XJOB that are in `names`.

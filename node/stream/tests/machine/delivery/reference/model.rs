@@ -20,7 +20,7 @@ pub(super) use flow::{Limits, Selection};
 use jobs::Jobs;
 pub(super) use jobs::{JobStep, Settle};
 use records::Records;
-pub(super) use records::{DEBOUNCE_MS_MAX, JobName, Submission};
+pub(super) use records::{DEBOUNCE_MS_MAX, JobName, Submission, note_value};
 pub(super) use runs::Ahead;
 use runs::Runs;
 use std::collections::BTreeMap;

@@ -2,10 +2,11 @@
 
 use super::model::{GroupStep, JobName, JobStep, Model, Step, Submission, list};
 use super::{Random, Run, STEPS_PER_RUN, for_each_seed, keeps_backlog, rules_with_records, same};
+use crate::delivery::jobs::records::save;
 use crate::support::show;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use weir_stream::delivery::{JobList, RecordQuery};
+use weir_stream::delivery::{JobList, RecordQuery, Saving};
 
 const ENDINGS: [&str; 5] = ["done", "dead", "cancelled", "expired", "dropped"];
 
@@ -105,6 +106,9 @@ fn run_with_records(seed: u64, allowed: fn(&Step) -> bool) -> BTreeSet<&'static 
             continue;
         }
         let mut result = run.step(&step).and_then(|()| run.compare_records());
+        if run.model.is_level10 && position % 7 == 0 {
+            run.shard.run(save(Saving::Offload));
+        }
         if result.is_ok() && random.below(16) == 0 {
             result = run.carry(random.below(2) == 0);
         }

@@ -2,7 +2,7 @@
 
 use super::model::{
     DEBOUNCE_MS_MAX, GroupStep, Id, JobName, JobStep, Limits, Model, Name, Policy, Selection, Settle, Step,
-    Submission, fields, text,
+    Submission, fields, note_value, text,
 };
 use crate::delivery::jobs::records::{cancel_jobs, submit_job, with_notes};
 use crate::delivery::jobs::{replay, settling, with_ahead, with_suspects, xsettle, xtake};
@@ -261,7 +261,7 @@ fn joined(ids: &[u64]) -> String {
 }
 
 fn step_note(number: u64) -> Vec<Note> {
-    vec![(key("step"), key(&number.to_string()))]
+    vec![(key("step"), key(&note_value(number)))]
 }
 
 fn submit_command(job: &Submission, number: u64) -> Command {

@@ -18,6 +18,7 @@ fn budget(used_bytes: u64) -> Budget {
         results_elsewhere: 0,
         bookkeeping_cap: i64::MAX,
         pool_cap: u64::MAX,
+        left_on_followers: u64::MAX,
         groups: 1,
         concurrent_groups: 1,
     }
@@ -121,4 +122,103 @@ fn other_writes_do_not_share_the_exemptions_of_repeats_and_notes() {
     assert!(done.is_commit() && shard.machine.only_repeats_jobs(&repeat));
     assert!(!exec(vec![done, xadd("s", "*", "k x")]).is_commit());
     assert!(!shard.machine.only_repeats_jobs(&exec(vec![Command::Del { keys: words("s") }, repeat])));
+}
+
+fn at_level_10() -> Shard {
+    let mut shard = Shard::for_records();
+    shard.run(Command::switch_rules(Rules::Level10));
+    shard
+}
+
+/// Adds jobs that are cancelled at once.
+fn end_jobs(shard: &mut Shard, count: u32) {
+    for job in 0..count {
+        let id = format!("ended {job}");
+        let cancel = on_records(RecordCommand::Cancel(vec![key(&id)]));
+        shard.machine.apply(
+            Stamp { now_ms: shard.now_ms },
+            &exec(vec![xsubmit(submitting(&id)), cancel]),
+            false,
+        );
+    }
+}
+
+#[test]
+fn results_move_to_disk_instead_of_shrinking() {
+    let mut shard = at_level_10();
+    finish(&mut shard, 0..40);
+    shard.wait_ms(200_000);
+    shrink(&mut shard, budget(70 * MIB));
+    assert_eq!(shard.record_fields("0", "shrunk"), "0");
+    while let Some(command) =
+        budget(0).shrink_records_for_disk(&shard.machine, shard.now_ms, &|_, _| true).pop()
+    {
+        shard.run(command);
+    }
+    assert_eq!(["0", "39"].map(|job| shard.record_fields(job, "state shrunk")), ["done 1", "done 0"]);
+}
+
+#[test]
+fn ids_outlast_the_index_of_another_queue_but_make_room_for_data() {
+    let mut shard = at_level_10();
+    end_jobs(&mut shard, 10_000);
+    shard.wait_ms(120_000);
+    let indexed =
+        Budget { bookkeeping_elsewhere: 54 * MIB, index_bytes_elsewhere: 54 * MIB, ..budget(54 * MIB) };
+    assert_eq!(indexed.free_bytes(&shard.machine) / MIB, 0);
+    shrink(&mut shard, indexed);
+    assert_eq!(shard.job_totals("ended"), "10000");
+    shrink(&mut shard, budget(54 * MIB));
+    assert!(shard.machine.bookkeeping().ended_bytes <= MIB);
+}
+
+#[test]
+fn ids_make_room_for_data_on_a_follower_but_not_for_its_bookkeeping() {
+    let mut shard = at_level_10();
+    end_jobs(&mut shard, 10_000);
+    shard.wait_ms(120_000);
+    let indexed = budget(0).capped(0, u64::MAX);
+    shrink(&mut shard, indexed);
+    assert_eq!(shard.job_totals("ended"), "10000");
+    shrink(&mut shard, Budget { left_on_followers: 0, ..indexed });
+    assert!(shard.machine.bookkeeping().ended_bytes <= MIB);
+}
+
+#[test]
+fn beyond_the_reserve_a_result_that_a_dependent_awaits_is_stored() {
+    let (mut shard, full) = (at_level_10(), budget(90 * MIB));
+    for (job, bytes) in [("a", 100_000), ("b", 30_000), ("c", 40_000), ("d", 10), ("e", 100)] {
+        shard.run(xsubmit(submitting(job)));
+        let (when, relation) = (Some(ExpireWhen::In(900_000)), Some(JobRelation::After(words(job))));
+        shard.run(xsubmit(Xsubmit { when, relation, ..submitting(&format!("after {job}")) }));
+        let settle = settling(Done, &shard.receipts::<1>("a"));
+        let (done, data) = (with_result(settle.clone(), &"x".repeat(bytes)), set("other", &"x".repeat(5000)));
+        let guarded = with_result(Xsettle { guard: true, ..settle }, "1");
+        assert!(!full.try_commit(&exec(vec![guarded, data]), &mut shard.machine));
+        assert!(full.try_commit(&done, &mut shard.machine), "{bytes} bytes");
+    }
+}
+
+#[test]
+fn a_fan_out_leaves_room_for_other_clients_unless_its_queue_has_stalled() {
+    let mut shard = at_level_10();
+    shard.run(xsubmit(submitting("split")));
+    let guard =
+        Command::Xsettle(Box::new(Xsettle { guard: true, ..settling(Done, &shard.receipts::<1>("a")) }));
+    let commit = |pages: &str| {
+        exec(
+            [guard.clone()]
+                .into_iter()
+                .chain(pages.split(' ').map(|page| xsubmit(submitting(page))))
+                .collect(),
+        )
+    };
+    end_jobs(&mut shard, 1000);
+    let used_bytes = 64 * MIB - shard.machine.stats().memory_bytes - 10_000;
+    let short = Budget { promised_elsewhere: 40 * MIB, ..budget(used_bytes) };
+    let refusals = ["a", "a b"].map(|pages| short.exceeded_share(&commit(pages), &shard.machine, 0));
+    assert_eq!(refusals, [None, Some(Shortage::JobIds)]);
+    shard.wait_ms(10_000);
+    shard.run(xadd("s", "*", "k x"));
+    assert_eq!(short.exceeded_share(&commit("a b"), &shard.machine, 0), None);
 }

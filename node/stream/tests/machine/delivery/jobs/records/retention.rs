@@ -5,16 +5,6 @@ use crate::dump::{dump, restore};
 use crate::transfer::migrate;
 use SettleAction::*;
 
-const DAY_MS: u64 = 86_400_000;
-
-fn retain_jobs(jobs_duration_s: Option<u32>, jobs_bytes: Option<u64>) -> Command {
-    write_records(RecordCommand::Configure(StreamConfig {
-        jobs_duration_s,
-        jobs_bytes,
-        ..Default::default()
-    }))
-}
-
 #[test]
 fn ended_records_stay_a_day_and_dead_ones_two_weeks() {
     let mut shard = Shard::with_records();

@@ -26,6 +26,11 @@ pub(crate) enum JobName {
 
 pub(crate) const DEBOUNCE_MS_MAX: u64 = 70;
 
+/// The note that a step writes. Every second one is long enough to leave its record.
+pub(crate) fn note_value(step: u64) -> String {
+    if step.is_multiple_of(2) { step.to_string() } else { format!("{step:070}") }
+}
+
 #[derive(Default)]
 pub(crate) struct Record {
     pub(crate) group: Name,
@@ -42,6 +47,8 @@ pub(crate) struct Record {
     withdrawn: Option<Name>,
     /// Its state and the time.
     pub(crate) ending: Option<(Name, u64)>,
+    /// For a dropped job: whether it left an entry that a cancellation or its expiry still has to delete.
+    is_skipped: Option<bool>,
 }
 
 #[derive(Default)]
@@ -99,7 +106,9 @@ impl Records {
     }
 
     pub(super) fn has_entry_above(&self, entry: Id) -> bool {
-        self.jobs.values().any(|job| job.entry > Some(entry) && (job.is_queued() || job.is_dead()))
+        self.jobs.values().any(|job| {
+            job.entry > Some(entry) && (job.is_queued() || job.is_dead() || job.is_skipped == Some(true))
+        })
     }
 
     fn named(&self, name: Option<JobName>, matches: impl Fn(&Record) -> bool) -> Option<u64> {
@@ -213,6 +222,10 @@ impl Model {
 
     /// Cancels or expires an unfinished job, and returns the entry to delete.
     fn withdraw(&mut self, id: u64, state: Name) -> Option<Id> {
+        if self.records.jobs[&id].is_skipped == Some(true) {
+            self.records.edit(id).is_skipped = Some(false);
+            return self.records.jobs[&id].entry;
+        }
         let job = self.records.jobs.get_mut(&id).filter(|job| job.ending.is_none())?;
         let entry = job.entry;
         if let Some((group, entry)) = self.groups.get_mut(job.group).zip(entry) {
@@ -239,6 +252,14 @@ impl Model {
             } else if self.groups.get(name).is_some_and(|group| group.pending.contains_key(&entry)) {
                 self.records.reopen(name, entry);
             }
+        }
+        self.find_skipped();
+    }
+
+    fn find_skipped(&mut self) {
+        for job in self.records.jobs.values_mut().filter(|job| matches!(job.ending, Some(("dropped", _)))) {
+            let has_entry = job.entry.is_some_and(|entry| self.entries.contains_key(&entry));
+            job.is_skipped.get_or_insert(self.is_level10 && has_entry);
         }
     }
 
@@ -277,6 +298,7 @@ impl Model {
         self.records.edit(id).entry = Some(entry);
         if !self.can_run(group, entry) {
             self.records.end(id, "dropped", self.now);
+            self.find_skipped();
         }
     }
 
@@ -312,7 +334,7 @@ impl Model {
             ("due", or_nil(job.due)),
             ("ended", or_nil(job.ending.map(|(_, at)| at))),
             ("expires", or_nil(job.expires)),
-            ("notes", format!("{{step={}}}", job.note)),
+            ("notes", format!("{{step={}}}", note_value(job.note))),
             ("inputs", list(job.inputs.iter().map(u64::to_string))),
         ]);
         shown.extend(job.is_held().then(|| ("fields", format!("[{}]", fields(job.value)))));
