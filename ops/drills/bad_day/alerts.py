@@ -15,7 +15,7 @@ DELAY, RANGE = "2s", "8s"
 POSSIBLE = {
     "WeirEntriesExhausted", "WeirFollowerBehind", "WeirGroupBehind", "WeirGroupWaitsForMemory", "WeirMemoryHigh",
     "WeirMetricsAbsent", "WeirNodeUnreachable", "WeirNotReady", "WeirPendingGrows", "WeirPendingHigh",
-    "WeirStreamTooLarge", "WeirUnderReplicated",
+    "WeirStreamTooLarge", "WeirUnderReplicated", "WeirUnknownTasks",
 }
 # Dead letters may have to wait for room there.
 POSSIBLE_ON_A_FULL_DISK = {"WeirBlockFilesLarge", "WeirCommitsRefused", "WeirDeadLetterFailing", "WeirDiskFilling", "WeirDiskLow"}

@@ -8,7 +8,7 @@ from lib.driver import ROOT, Failure
 from lib.testbed import kill
 from local_cluster import Node
 
-from .plan import COUNTERS_PER_KEY, KEYS, QUEUE, STUCK_EVERY, STUCK_KEY, Plan
+from .plan import COUNTERS_PER_KEY, FLOW_QUEUE, KEYS, QUEUE, STUCK_EVERY, STUCK_KEY, Plan
 
 HERE = Path(__file__).parent
 COMMANDS = {
@@ -38,6 +38,11 @@ class Application:
         self.processes.remove(process)
         kill(process)
 
+    def stop(self, process: Node) -> None:
+        self.processes.remove(process)
+        process.process.terminate()
+        process.process.wait()
+
     def producer(self, language: str, first: int, end: int) -> Node:
         # A nearly full disk accepts writes again after a compaction.
         limits = {"batch": self.in_flight, "refusals_max": 5 if self.plan.volume_mb else 1}
@@ -48,8 +53,12 @@ class Application:
         options = {"concurrency": round(self.in_flight * SHARES[language]), "attempts": 2, "backoff": "2s", "runs": self.plan.runs}
         return self._library(language, "worker", worker=options, drain=drain, counters_per_key=COUNTERS_PER_KEY)
 
-    def replay(self, address: str) -> Node:
-        return self._start("replay", [str(self.plan.weir), "dlq", "replay", f"{QUEUE}:dead", "--yes", "--url", f"redis://{address}"])
+    def document_worker(self, **config: object) -> Node:
+        config.update(url=self.url, queue=FLOW_QUEUE)
+        return self._start("documents", [*COMMANDS["python"][:-1], str(HERE / "documents.py"), json.dumps(config)])
+
+    def replay(self, address: str, queue: str = QUEUE) -> Node:
+        return self._start("replay", [str(self.plan.weir), "dlq", "replay", f"{queue}:dead", "--yes", "--url", f"redis://{address}"])
 
     def _library(self, language: str, role: str, **config: object) -> Node:
         config.update(url=self.url, queue=QUEUE, records=bool(self.plan.record_seconds))

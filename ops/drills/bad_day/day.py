@@ -13,6 +13,7 @@ from lib.testbed import kill, wait_until
 from local_cluster import Node
 
 from .application import SHARES
+from .flows import Flows
 from .healthy import COUNTER
 from .plan import (
     COUNTERS_PER_KEY,
@@ -48,8 +49,14 @@ class Day(Rig):
         self.killed_at = self.elected_at = 0.0
         self.baseline: dict[str, int] = {}
         self.checks: list[Check] = []
+        self.flows = Flows(self)
 
     def run(self) -> list[Check]:
+        flow_steps = {
+            "documents are submitted, behind postponed jobs and unknown tasks": self.flows.submit,
+            "their flows run, and some die": self.flows.run_with_failures,
+            "the dead flows are replayed": self.repair_flows,
+        }
         steps = {
             "a quiet start": self.start_quietly,
             "a backlog builds up": self.add_backlog,
@@ -60,6 +67,7 @@ class Day(Rig):
             "the customer is resumed, and the letters are replayed": self.recover,
             "the commits are counted": self.count_commits,
             **({"the records expire": self.expire_records} if self.plan.record_seconds else {}),
+            **({} if self.plan.volume_mb else flow_steps),
             "the nodes return to their baseline": self.calm_down,
         }
         times = []
@@ -152,6 +160,11 @@ class Day(Rig):
             Check("jobs: committed more than once", self.accepted - commits[0] - commits[1], "jobs", 0),
             Check("jobs: left in the stream", self.call("XLEN", QUEUE), "jobs", 0),
         ]
+
+    def repair_flows(self) -> None:
+        self.flows.repair()
+        self.checks += self.flows.results()
+        self.flows.remove()
 
     def expire_records(self) -> None:
         kept_seconds = max(self.plan.record_seconds or 0, RECORD_SECONDS_MIN)

@@ -5,8 +5,9 @@ from typing import NamedTuple
 
 MB = 1 << 20
 KEYS = 10_000
-# The common hash tag puts both queues on one leader, and into one log.
+# The common hash tag puts all queues on one leader, and into one log.
 QUEUE, HEALTHY_QUEUE, GROUP = "{shop}:orders", "{shop}:healthy", "workers"
+FLOW_QUEUE = "{shop}:documents"
 STUCK_KEY, STUCK_EVERY = "stuck", 50
 # Each job has a counter of one byte.
 COUNTERS_PER_KEY = 256

@@ -52,6 +52,8 @@ class Rig:
         self.counts = self.queue.counts()
         self.healthy, self.alerts = HealthyQueue(url, plan.runs), Alerts(self.prometheus, plan)
         self.pinned_max = self.rss_max = self.dead_max = 0
+        self.other_progress = 0
+        """A number that changes while another queue makes progress."""
         self.memory: dict[str, int] = {}
 
     def expect(self, *names: str) -> None:
@@ -74,7 +76,7 @@ class Rig:
             if condition():
                 return True
             now = time.monotonic()
-            if (state := (self.unfinished(), self.counts.dead)) not in seen:
+            if (state := (self.unfinished(), self.counts.dead, self.other_progress)) not in seen:
                 seen.add(state)
                 moved_at = now
             if now > moved_at + stall_seconds:
