@@ -56,10 +56,12 @@ struct SlotTotals {
 
 impl SlotTotals {
     /// Updates the sums after an item has changed.
-    fn replace(&mut self, before: &Totals, after: &Totals) {
+    fn replace(&mut self, before: &Indexed, after: &Indexed) {
         self.stats.replace(&before.stats, &after.stats);
         self.fingerprint = self.fingerprint.wrapping_sub(before.fingerprint).wrapping_add(after.fingerprint);
-        if before.bookkeeping != after.bookkeeping {
+        if let Some((before, after)) = before.queues_with(after)
+            && before.bookkeeping != after.bookkeeping
+        {
             self.bookkeeping.get_or_insert_default().replace(&before.bookkeeping, &after.bookkeeping);
         }
     }
@@ -92,29 +94,49 @@ struct Totals {
 /// What the indexes hold about an item.
 #[derive(Default)]
 struct Indexed {
-    totals: Totals,
+    stats: Stats,
+    fingerprint: u64,
     next_end_ms: Option<u64>,
+    /// `None` unless it is a stream with queue state or deduplication records.
+    queue: Option<IndexedQueue>,
+}
+
+struct IndexedQueue {
+    bookkeeping: Bookkeeping,
     due_ms: [Option<u64>; AGENDAS],
 }
 
 impl Indexed {
     fn of(item: &Item) -> Indexed {
-        let due_ms = item.stream().map(agenda::times_of).unwrap_or_default();
-        let fingerprint = Draw::new(state_of(item), 0).next();
-        let totals = Totals {
+        let queue = item.stream().filter(|stream| stream.delivery.is_some() || stream.idempotence.is_some());
+        Indexed {
             stats: item.stats(),
-            fingerprint,
-            bookkeeping: item.stream().map_or(Bookkeeping::ZERO, Stream::bookkeeping),
-        };
-        Indexed { totals, next_end_ms: item.next_end_ms(), due_ms }
+            fingerprint: Draw::new(state_of(item), 0).next(),
+            next_end_ms: item.next_end_ms(),
+            queue: queue.map(|queue| IndexedQueue {
+                bookkeeping: queue.bookkeeping(),
+                due_ms: agenda::times_of(queue),
+            }),
+        }
+    }
+
+    /// The queue parts of `self` and `after`, unless neither has one.
+    fn queues_with<'a>(&'a self, after: &'a Indexed) -> Option<(&'a IndexedQueue, &'a IndexedQueue)> {
+        const EMPTY: &IndexedQueue =
+            &IndexedQueue { bookkeeping: Bookkeeping::ZERO, due_ms: [None; AGENDAS] };
+        match (&self.queue, &after.queue) {
+            (None, None) => None,
+            (before, after) => Some((before.as_ref().unwrap_or(EMPTY), after.as_ref().unwrap_or(EMPTY))),
+        }
     }
 
     /// Updates a sum after an item or a slot has changed from `self` to `after`.
     fn replace_in(&self, sum: &mut Totals, after: &Indexed) {
-        let (before, after) = (&self.totals, &after.totals);
-        sum.stats.replace(&before.stats, &after.stats);
-        sum.fingerprint = sum.fingerprint.wrapping_sub(before.fingerprint).wrapping_add(after.fingerprint);
-        sum.bookkeeping.replace(&before.bookkeeping, &after.bookkeeping);
+        sum.stats.replace(&self.stats, &after.stats);
+        sum.fingerprint = sum.fingerprint.wrapping_sub(self.fingerprint).wrapping_add(after.fingerprint);
+        if let Some((before, after)) = self.queues_with(after) {
+            sum.bookkeeping.replace(&before.bookkeeping, &after.bookkeeping);
+        }
     }
 }
 
@@ -125,8 +147,9 @@ fn state_of(item: &Item) -> u64 {
 impl SlotData {
     fn indexed(&self) -> Indexed {
         let SlotTotals { stats, fingerprint, .. } = self.totals;
-        let bookkeeping = self.totals.bookkeeping.as_deref().copied().unwrap_or_default();
-        Indexed { totals: Totals { stats, fingerprint, bookkeeping }, ..Indexed::default() }
+        let bookkeeping = self.totals.bookkeeping.as_deref().copied();
+        let queue = bookkeeping.map(|bookkeeping| IndexedQueue { bookkeeping, due_ms: [None; AGENDAS] });
+        Indexed { stats, fingerprint, next_end_ms: None, queue }
     }
 
     fn next_end_ms(&self) -> Option<u64> {
@@ -142,8 +165,10 @@ impl SlotData {
         deadlines: &mut CowMap<(u64, u16), ()>,
         agendas: &mut Agendas,
     ) {
-        agendas.update(self, (slot, key), &before.due_ms, &after.due_ms);
-        self.totals.replace(&before.totals, &after.totals);
+        if let Some((before, after)) = before.queues_with(after) {
+            agendas.update(self, (slot, key), &before.due_ms, &after.due_ms);
+        }
+        self.totals.replace(before, after);
         if before.next_end_ms == after.next_end_ms {
             return;
         }
