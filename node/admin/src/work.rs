@@ -28,6 +28,8 @@ pub struct GroupWork {
     pub ready: u64,
     /// Jobs that have failed an attempt, and wait for another or are in it.
     pub failing: u64,
+    /// The deliveries so far that were not the first of their job.
+    pub redelivered: u64,
     /// Whether the node's memory budget holds back first deliveries.
     pub waits_for_memory: bool,
     /// When a job was last lost in Unix milliseconds, or 0.

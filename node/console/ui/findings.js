@@ -12,7 +12,7 @@ const STREAM_MS = 30_000;
 
 /** The tab of a group's page that shows the cause of a finding. The other findings of groups concern the policy. */
 const TABS = {
-  waiting: ["no-consumers", "growing-backlog", "trimmed-unread", "lost-jobs", "paused-group"],
+  waiting: ["no-consumers", "growing-backlog", "starved-jobs", "trimmed-unread", "lost-jobs", "paused-group"],
   running: ["stuck-pending", "long-attempt", "poison-entry", "trimmed-pending", "pending-limit"],
   exhausted: ["exhausted-entries", "exhausted-keys"],
   retrying: ["failing-jobs", "unknown-tasks", "waiting-for-memory"],

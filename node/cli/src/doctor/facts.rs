@@ -139,7 +139,9 @@ pub(super) struct Letter {
 /// A second reading of a group with a policy.
 pub(super) struct Progress {
     pub(super) work: GroupWork,
-    /// The jobs that have left its backlog since the listing, which is at least a second ago if any are failing.
+    /// The jobs that have had their first delivery since the listing, which is at least a second ago if any are being retried.
+    pub(super) started: u64,
+    /// The jobs that have left its backlog since then.
     pub(super) ended: u64,
 }
 

@@ -148,6 +148,7 @@ pub(super) fn work(
             group: listed.name.clone(),
             ready: if detailed { group.ready(listed.lag, now_ms) } else { 0 },
             failing: if detailed { group.failing() } else { 0 },
+            redelivered: stats.redelivered,
             waits_for_memory: listed.lag > 0 && group.waits_for_memory(),
             last_loss_ms: group.last_loss_ms(),
             times: (detailed && group.has_issued_receipts()).then(|| job_times(&times_of(group.name()))),

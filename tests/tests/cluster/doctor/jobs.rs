@@ -4,6 +4,8 @@ use super::streams::{LONG_AGO_MS, set};
 use super::{cases, doctor, found_on, run_all};
 use crate::metrics::exposition::Page;
 use serde_json::Value;
+use std::cell::Cell;
+use std::time::Duration;
 use weir_harness::connection::Connection;
 use weir_harness::testing::{PLAIN, ask, ask_until, ask_value, assert_has, call, plain, start};
 
@@ -81,6 +83,33 @@ async fn each_kind_of_trouble_is_reported_until_it_is_repaired() {
     let replay = ["pending_trimmed", "failing_entries", "ready_entries"]
         .map(|name| page.value(&format!("weir_group_{name}"), &[("stream", "dead")]));
     assert_eq!(replay, [0.0, 0.0, 20.0]);
+}
+
+#[tokio::test]
+async fn a_job_behind_postponed_ones_is_reported_until_it_starts() {
+    const POSTPONE: &str = "local job = redis.call('XTAKE', KEYS[1], 'g', 'c')[1] \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'SILENT', 'DELAY', 0, 'RECEIPTS', 1, job[4])";
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    queue(c, "q", "", 2, "").await;
+    let is_done = Cell::new(false);
+    let postpone = async {
+        while !is_done.get() {
+            assert_eq!(call(c, &["EVAL", POSTPONE, "1", "q"]).await, "[ok]");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let check = async {
+        ask_until(&mut plain(&cluster, 0).await, "XINFO POLICY q g", |all| !all.contains("redelivered, 0"))
+            .await;
+        let report = doctor(&cluster, "").await;
+        is_done.set(true);
+        report
+    };
+    let (_, report) = tokio::join!(postpone, check);
+    assert_eq!(found_on(&report, "stream"), set(&["starved-jobs q"]), "{report:#}");
+    run_all(c, ["XTAKE q g c COUNT 2"]).await;
+    assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&[]));
 }
 
 #[tokio::test]

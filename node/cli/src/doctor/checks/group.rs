@@ -85,7 +85,7 @@ impl Group {
     }
 
     /// Whether MAXPENDING holds back new entries from the group's consumers. These look silent while they block.
-    fn is_at_pending_limit(&self) -> Fact<bool> {
+    pub(super) fn is_at_pending_limit(&self) -> Fact<bool> {
         let limit = self.in_policy(|policy| policy.max_pending)?;
         Ok(limit > 0 && self.row.pending >= limit && self.row.consumers > 0)
     }
@@ -131,7 +131,7 @@ impl Group {
     }
 
     /// Describes the undelivered entries, unless the oldest deliverable one is recent.
-    fn overdue(&self, context: &Context) -> Fact<Option<String>> {
+    pub(super) fn overdue(&self, context: &Context) -> Fact<Option<String>> {
         let Some(next) = self.next_deliverable()? else { return Ok(None) };
         let bound = if self.row.lag_exact { "" } else { "up to " };
         let lag = match self.row.lag {

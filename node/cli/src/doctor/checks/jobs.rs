@@ -25,6 +25,7 @@ pub(super) const STREAM_CHECKS: &[Check<Stream>] =
 pub(super) const GROUP_CHECKS: &[Check<Group>] = &[
     check("failing-jobs", "Jobs fail, and few or none finish", failing_jobs),
     check("unknown-tasks", "Jobs wait for a worker that knows their task", unknown_tasks),
+    check("starved-jobs", "Retries keep all workers busy, so other jobs do not start", starved_jobs),
     check("dead-letters", "Jobs have failed for good", dead_letters),
     check("lost-jobs", "Jobs were trimmed before their first delivery", lost_jobs),
     check(
@@ -73,6 +74,24 @@ fn failing_jobs(group: &Group, _: &Context) -> Verdict {
         );
         let remedy = "read their errors with `weir pending` or the console, and fix the handler. Until then, \
                       `weir pause` saves their remaining attempts";
+        Case::new(Warning, evidence, remedy)
+    }))
+}
+
+/// Postponed jobs spend no attempts, so `failing-jobs` does not see them.
+fn starved_jobs(group: &Group, context: &Context) -> Verdict {
+    let Some(progress) = group.progress.as_ref()? else { return Ok(None) };
+    let retries = progress.work.redelivered.saturating_sub(group.in_policy(|policy| policy.redelivered)?);
+    if retries == 0 || progress.started + progress.ended > 0 || group.row.lag == 0 {
+        return Ok(None);
+    }
+    if progress.work.waits_for_memory || group.is_at_pending_limit()? {
+        return Ok(None);
+    }
+    Ok(group.overdue(context)?.map(|overdue| {
+        let evidence = format!("{overdue}; only retries started during the check ({})", HumanCount(retries));
+        let remedy = "upgrade the workers and finalize the cluster's upgrade, so that retries alternate with other jobs. \
+                      Until then, add workers or lengthen the delays of the retries";
         Case::new(Warning, evidence, remedy)
     }))
 }

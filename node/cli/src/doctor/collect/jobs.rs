@@ -5,7 +5,7 @@ use super::listing::LAG_INTERVAL;
 use crate::doctor::facts::{Letter, Progress, UnknownTask};
 use crate::doctor::gap::{Fact, Gap};
 use std::collections::BTreeMap;
-use weir_admin::{GroupRow, StreamReport, StreamRow};
+use weir_admin::{GroupRow, GroupWork, StreamReport, StreamRow};
 use weir_client::{Entry, PendingEntry, Value};
 use weir_env::time::sleep;
 use weir_stream::delivery::UNKNOWN_TASK;
@@ -48,12 +48,13 @@ impl Inspector {
         Ok(tasks)
     }
 
-    /// Lists the stream again. If jobs are failing, it first gives the others time to finish.
+    /// Lists the stream again. If jobs are failing or retries are due, it first gives the others time to finish.
     pub(super) async fn second_reading(&mut self, row: &StreamRow) -> Fact<StreamReport> {
         let (options, key) = (format!("DB {} KEY", row.db), [&row.key.0[..]]);
         let report = self.report(&options, &key).await?;
         let left = LAG_INTERVAL.saturating_sub(self.listed.elapsed());
-        if left.is_zero() || report.work.iter().all(|work| work.failing == 0) {
+        let has_retries = |work: &GroupWork| work.failing > 0 || work.redelivered > 0 && work.ready > 0;
+        if left.is_zero() || !report.work.iter().any(has_retries) {
             return Ok(report);
         }
         sleep(left).await;
@@ -87,9 +88,14 @@ pub(super) fn progress(stream: &StreamRow, group: &GroupRow, later: &Fact<Stream
     };
     let later = later.as_ref()?;
     let progress = later.list.streams.first().and_then(|row| {
-        let now = ended(row, row.groups.iter().find(|one| one.name == group.name)?);
+        let now = row.groups.iter().find(|one| one.name == group.name)?;
         let work = later.work.iter().find(|work| work.group == group.name)?.clone();
-        Some(Progress { work, ended: now.saturating_sub(ended(stream, group)) })
+        let started = |stream: &StreamRow, group: &GroupRow| stream.entries_added.saturating_sub(group.lag);
+        Some(Progress {
+            work,
+            started: started(row, now).saturating_sub(started(stream, group)),
+            ended: ended(row, now).saturating_sub(ended(stream, group)),
+        })
     });
     progress
         .ok_or_else(|| Gap::new("a node runs an older release, or the group was deleted during the check"))
