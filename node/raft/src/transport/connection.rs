@@ -138,7 +138,8 @@ impl Dialer {
         let mut attempt = Box::pin(async move {
             let stream = net.connect(&addr).await?;
             let took = began.elapsed();
-            if took > CONNECT_TIMEOUT + path.connect_slack() {
+            let is_slow = took > CONNECT_TIMEOUT + path.connect_slack();
+            if path.connected(began, took) && is_slow {
                 mark!("slow connect");
                 tracing::warn!(
                     addr,
@@ -146,7 +147,6 @@ impl Dialer {
                     "slow connect to peer: extending its timeout"
                 );
             }
-            path.connected(took);
             path.segment_bytes.store(stream.segment_bytes().unwrap_or(0), Ordering::Relaxed);
             Ok(stream)
         });

@@ -171,7 +171,8 @@ pub(crate) struct Path {
     base_round_trip: Mutex<Floor>,
     late_replies: Mutex<LateReplies>,
     is_timing_out: AtomicBool,
-    connect: Mutex<Duration>,
+    /// When the newest successful dial began, and how long it took.
+    connect: Mutex<Option<(Instant, Duration)>>,
     /// The size of a full TCP segment on the newest connection, or 0 if it is unknown.
     pub(crate) segment_bytes: AtomicUsize,
     unacknowledged: AtomicUsize,
@@ -269,13 +270,20 @@ impl Path {
         self.base_round_trip.lock().get()
     }
 
-    pub(crate) fn connected(&self, took: Duration) {
-        *self.connect.lock() = took;
+    /// Records a dial, and returns `false` if a later one has overtaken it. Such a dial has waited for the peer to come up,
+    /// so its duration says nothing about the path.
+    pub(crate) fn connected(&self, began: Instant, took: Duration) -> bool {
+        let mut newest = self.connect.lock();
+        let is_newest = newest.is_none_or(|(newest_began, _)| newest_began <= began);
+        if is_newest {
+            *newest = Some((began, took));
+        }
+        is_newest
     }
 
     /// Slack for a request that has to open a connection first.
     pub(crate) fn connect_slack(&self) -> Duration {
-        excess(*self.connect.lock()) * 2
+        excess(self.connect.lock().map_or(Duration::ZERO, |(_, took)| took)) * 2
     }
 
     /// The peer stopped responding even to small messages.
@@ -421,11 +429,22 @@ mod tests {
         assert_eq!(sample(4600, 4900), (ms(300), false));
     }
 
+    #[test]
+    fn a_dial_that_waited_for_a_restart_extends_no_timeout() {
+        let (path, start, seconds) =
+            (Path::new("2".into(), Arc::default()), Instant::now(), Duration::from_secs);
+        path.connected(start + seconds(10), Duration::ZERO);
+        path.connected(start, seconds(11));
+        assert_eq!(path.connect_slack(), Duration::ZERO);
+        path.connected(start + seconds(12), seconds(3));
+        assert!(path.connect_slack() > seconds(5));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_call_that_joins_a_slow_dial_does_not_make_later_replies_late() {
         let path = Path::new("2".into(), Arc::default());
         path.local.vitals.set_election_timeout_min(Duration::from_millis(200));
-        path.connected(Duration::from_secs(1));
+        path.connected(Instant::now(), Duration::from_secs(1));
         for reply in [Path::replied_after_dial, Path::replied, Path::replied, Path::replied] {
             let began = Instant::now();
             weir_env::time::sleep(Duration::from_millis(240)).await;

@@ -344,24 +344,26 @@ impl<'a> BlockIter<'a> {
 
     /// Passes over the entries below `start`. Reads only their headers, which usually have one byte for each part.
     fn skip_below(&mut self, start: EntryId) {
-        // One wide comparison takes fewer instructions than two narrow ones.
-        let wide = |id: EntryId| u128::from(id.ms) << 64 | u128::from(id.seq);
-        let (mut rest, mut before, start) = (self.rest, self.before, wide(start));
+        let (mut rest, mut before) = (self.rest, self.before);
         loop {
-            while let Some((&[_, ms, seq, len], body)) = rest.split_first_chunk()
-                && (ms | seq | len) < 0x80
-                && let Some(next) = body.get(usize::from(len)..)
-                && let id = id_after(before, ms.into(), seq.into())
-                && wide(id) < start
-            {
-                (rest, before) = (next, id);
-            }
-            let Some((_, mut next)) = rest.split_first() else { break };
-            let id = id_after(before, varint::take_u64(&mut next), varint::take_u64(&mut next));
-            if wide(id) >= start {
+            let (ms, seq, next) = match rest {
+                [_, ms, seq, len, body @ ..]
+                    if (ms | seq | len) < 0x80 && usize::from(*len) <= body.len() =>
+                {
+                    (u64::from(*ms), u64::from(*seq), &body[usize::from(*len)..])
+                }
+                [_, header @ ..] => {
+                    let mut next = header;
+                    let (ms, seq) = (varint::take_u64(&mut next), varint::take_u64(&mut next));
+                    varint::take_str(&mut next);
+                    (ms, seq, next)
+                }
+                [] => break,
+            };
+            let id = id_after(before, ms, seq);
+            if id >= start {
                 break;
             }
-            varint::take_str(&mut next);
             (rest, before) = (next, id);
         }
         (self.rest, self.before) = (rest, before);
