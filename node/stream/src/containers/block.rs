@@ -345,7 +345,16 @@ impl<'a> BlockIter<'a> {
     /// Passes over the entries below `start`. Reads only their headers, which usually have one byte for each part.
     fn skip_below(&mut self, start: EntryId) {
         let (mut rest, mut before) = (self.rest, self.before);
-        loop {
+        while before < start {
+            // In a burst, most entries have the millisecond of the one before them.
+            let seq_end = if before.ms < start.ms { u64::MAX } else { start.seq };
+            while let Some((&[_, 0, seq, len], body)) = rest.split_first_chunk()
+                && (seq | len) < 0x80
+                && let Some(next) = body.get(usize::from(len)..)
+                && before.seq + u64::from(seq) < seq_end
+            {
+                (rest, before.seq) = (next, before.seq + u64::from(seq));
+            }
             let (ms, seq, next) = match rest {
                 [_, ms, seq, len, body @ ..]
                     if (ms | seq | len) < 0x80 && usize::from(*len) <= body.len() =>

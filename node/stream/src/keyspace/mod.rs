@@ -131,6 +131,7 @@ impl Indexed {
     }
 
     /// Updates a sum after an item or a slot has changed from `self` to `after`.
+    #[inline]
     fn replace_in(&self, sum: &mut Totals, after: &Indexed) {
         sum.stats.replace(&self.stats, &after.stats);
         sum.fingerprint = sum.fingerprint.wrapping_sub(self.fingerprint).wrapping_add(after.fingerprint);

@@ -59,6 +59,7 @@ impl Stats {
         exhausted: 0,
     };
 
+    #[inline]
     pub(crate) fn replace(&mut self, before: &Stats, after: &Stats) {
         let swap =
             |sum: &mut u64, before: u64, after: u64| *sum = sum.wrapping_sub(before).wrapping_add(after);

@@ -20,10 +20,14 @@ impl Stream {
     /// The time at which a sweep will next have work to do.
     pub(crate) fn next_sweep_ms(&self) -> Option<u64> {
         let delivery = self.delivery.as_deref()?;
+        if delivery.unacked.is_some_and(|scan| scan.behind) {
+            return Some(0);
+        }
         let groups = delivery.groups.sweeps.first().map(|((at_ms, _), ())| *at_ms);
-        let scan = delivery.unacked.is_some_and(|scan| scan.behind).then_some(0);
         let records = delivery.records.as_ref().and_then(|records| records.next_sweep_ms());
-        [groups, scan, records, self.next_timer_work_ms()].into_iter().flatten().min()
+        // Each change of a queue calls this twice, and an iterator over the options takes twice the instructions.
+        let earlier = |a: Option<u64>, b: Option<u64>| a.zip(b).map(|(a, b)| a.min(b)).or(a).or(b);
+        earlier(earlier(groups, records), self.next_timer_work_ms())
     }
 
     pub(crate) fn due_groups(&self, now_ms: u64) -> impl Iterator<Item = &Bytes> {
