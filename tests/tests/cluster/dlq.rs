@@ -125,6 +125,27 @@ async fn letters_are_listed_as_text_and_purged_only_on_purpose() {
 }
 
 #[tokio::test]
+async fn a_purge_frees_the_inputs_of_a_dead_job_and_cancels_no_other() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    write(c, "XGROUP CREATE s g 0 MKSTREAM; XGROUP POLICY s g ACKWAIT 1h DEADLETTER {s}:dead; XCFGSET s JOBS-BYTES 1").await;
+    write(c, "XSUBMIT s g page FIELDS 1 n 1; XSUBMIT s g bind AFTER 1 page FIELDS 1 n 2").await;
+    for action in ["DONE NOTE result 42", "FATAL"] {
+        let receipt = take(c).await;
+        write(c, &format!("XSETTLE s g {action} RECEIPTS 1 {receipt}")).await;
+    }
+    ask_until(c, "XLEN {s}:dead", |length| length == "1").await;
+    write(c, "XSUBMIT s g live AFTER 1 bind FIELDS 1 n 3").await;
+    let receipt = take(c).await;
+    write(c, &letter("{s}:dead", "s", "g", receipt.split(':').next().unwrap())).await;
+    assert!(ask(c, "XJOB s NOTES IDS 1 page").await.contains("result, 42"));
+
+    dlq(&cluster, "purge {s}:dead --all --yes", 0).await;
+    ask_until(c, "XJOB s IDS 1 page", |job| job.contains("shrunk, 1")).await;
+    assert!(ask(c, "XJOB s IDS 1 live").await.contains("state, running"));
+}
+
+#[tokio::test]
 async fn a_replay_appends_a_letter_only_if_its_group_would_receive_it() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;

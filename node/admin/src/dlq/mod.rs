@@ -11,6 +11,7 @@ mod letter;
 mod pacing;
 mod pattern;
 mod policy;
+mod purge;
 mod replay;
 mod report;
 mod scan;
@@ -28,6 +29,7 @@ pub use pacing::{Lane, Pacing, Wait};
 #[doc(hidden)]
 pub use pattern::error_pattern;
 pub use policy::Policy;
-pub use replay::{Replay, purge};
+pub use purge::purge;
+pub use replay::Replay;
 pub use report::{Outcome, Report, Row};
 pub use scan::{Filter, Scan};

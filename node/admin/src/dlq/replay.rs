@@ -1,4 +1,4 @@
-//! Replays and deletes letters.
+//! Replays letters.
 
 use crate::dlq::connection::{Command, Connection, UnexpectedReply, array, string, text};
 use crate::dlq::letter::Letter;
@@ -6,7 +6,6 @@ use crate::dlq::report::{Outcome, Report};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use weir_resp::Value;
 use weir_types::key_slot;
 
 /// The files are links into the Python library, which runs the same script. `cargo package` follows them.
@@ -100,24 +99,5 @@ impl Replay {
             report.add(letter, Outcome::named(string(outcome)?).ok_or(UnexpectedReply)?);
         }
         Ok((outcomes.len(), shortage))
-    }
-}
-
-/// Deletes a page of letters from the dead-letter stream `key`, and returns how many still existed.
-///
-/// # Errors
-/// XDEL failed.
-pub async fn purge<C: Connection>(
-    connection: &mut C,
-    key: &Bytes,
-    letters: &[Letter],
-) -> Result<u64, C::Error> {
-    if letters.is_empty() {
-        return Ok(0);
-    }
-    let ids = letters.iter().map(|letter| text(letter.id));
-    match connection.call(Command { writes: true, ..Command::read("XDEL", key, ids) }).await? {
-        Value::Int(deleted) => Ok(deleted.unsigned_abs()),
-        _ => Err(UnexpectedReply.into()),
     }
 }

@@ -99,6 +99,13 @@ impl BudgetCheck {
                     growth.bookkeeping() > 0 && unapplied.bookkeeping() > amounts.unapplied_max;
                 let must_wait =
                     has_writes_ahead && (risks_index || is_far_ahead || risks_reserve && committed.is_none());
+                // Many fan-outs may be repeated at once, and each may be large.
+                let commit_bytes = unapplied.commit_bytes.saturating_add(growth.commit_bytes);
+                let ahead_bytes = unapplied.job_bytes.saturating_add(if growth.commit_bytes > 0 {
+                    commit_bytes
+                } else {
+                    0
+                });
                 let mut shortage = None;
                 if amounts.is_full
                     && growth.index.bytes > 0
@@ -106,8 +113,8 @@ impl BudgetCheck {
                     && one.command.cost().needs_memory
                 {
                     shortage = Some(Shortage::Memory);
-                } else if unapplied.job_bytes + growth.job_bytes >= amounts.free_bytes {
-                    shortage = budget.exceeded_share(&one.command, &state.machine, unapplied.job_bytes);
+                } else if growth.job_bytes.saturating_add(ahead_bytes) >= amounts.free_bytes {
+                    shortage = budget.exceeded_share(&one.command, &state.machine, ahead_bytes);
                 }
                 if growth.commit_bytes > 0
                     && planted::refuses_commits(|| amounts.is_full || core.node.space_low())

@@ -80,7 +80,9 @@ impl Machine {
     fn xcancel(&mut self, unit: &mut Unit, key: &Key, ids: &[Bytes]) -> Result<Reply, Refusal> {
         let records = self.keyspace.stream(key)?.and_then(Stream::records);
         let found = Vec::from_iter(ids.iter().map(|id| records?.find(id)));
-        let may_run = |record: &JobRecord| record.is_held() || record.is_queued() || record.is_skipped();
+        let may_run = |record: &JobRecord| {
+            record.is_held() || record.is_queued() || record.is_skipped() || record.keeps_inputs_for_replay()
+        };
         let any_may_run = found.iter().flatten().any(|(_, record)| may_run(record));
         let numbers = Vec::from_iter(found.into_iter().map(|one| Some(one?.0)));
         let rules = self.rules;

@@ -6,7 +6,7 @@ use crate::machine::{Machine, Unit};
 use crate::read::stored_value;
 use crate::reply::{Reply, int};
 use crate::stream::{Detail, Part, Records, Work};
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use weir_types::Database;
 
@@ -29,6 +29,11 @@ impl DueRelease {
     /// The ID of the job at this position.
     pub fn job_id(&self, position: usize) -> &[u8] {
         self.jobs.get(position).map_or(&[], |(_, id)| id)
+    }
+
+    /// The number of the job at this position. It is unique within the stream.
+    pub fn job_number(&self, position: usize) -> Option<u64> {
+        self.jobs.get(position).map(|(number, _)| *number)
     }
 
     /// The command that appends the jobs. `fields` has the replies that came with this value, after [`Reply::fill`]. A
@@ -62,16 +67,17 @@ impl Machine {
             .map(|(database, key, _)| (database, key))
     }
 
-    /// The first due jobs of such a stream, and a reply with the fields of each.
+    /// The first due jobs of such a stream, and a reply with the fields of each. It passes over the numbers in `skipped`.
     #[doc(hidden)]
     pub fn due_release(
         &self,
         database: Database,
         key: &Key,
         now_ms: u64,
+        skipped: &BTreeSet<u64>,
     ) -> Option<(DueRelease, Vec<Reply>)> {
         let records = self.keyspace.database(database)?.get(key)?.stream()?.records()?;
-        let (jobs, fields) = first_due(records, now_ms);
+        let (jobs, fields) = first_due(records, now_ms, skipped);
         Some((DueRelease { database, key: key.clone(), jobs }, fields))
     }
 
@@ -86,9 +92,11 @@ impl Machine {
     }
 }
 
-fn first_due(records: &Records, now_ms: u64) -> (Vec<(u64, Bytes)>, Vec<Reply>) {
+fn first_due(records: &Records, now_ms: u64, skipped: &BTreeSet<u64>) -> (Vec<(u64, Bytes)>, Vec<Reply>) {
     let (mut jobs, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (number, record) in records.due_jobs(now_ms).take(JOBS_MAX) {
+    for (number, record) in
+        records.due_jobs(now_ms).filter(|(number, _)| !skipped.contains(number)).take(JOBS_MAX)
+    {
         let fields = record.detail(Part::Fields);
         bytes += fields.bytes();
         if bytes > BYTES_MAX && !jobs.is_empty() {

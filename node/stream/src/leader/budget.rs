@@ -19,12 +19,12 @@ mod replays;
 
 use super::memory_limit::MemoryLimit;
 use crate::command::{
-    AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, Key, RecordCommand, Rule, Rules,
-    SettleAction, Stamp, Xadd,
+    AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, RecordCommand, Rule, Rules, SettleAction,
+    Stamp, Xadd,
 };
 use crate::machine::Machine;
 use crate::reply::{Cause, Refusal, Reply};
-use crate::stream::Stream;
+use crate::stream::{Records, Stream};
 use alloc::vec::Vec;
 use weir_types::Database;
 
@@ -41,8 +41,12 @@ const RESULT_LINK_BYTES: u64 = 96;
 const PROMISED_PER_BYTE_LEFT: u64 = 8;
 /// The same for a commit that submits several jobs. It is higher, so that producers do not stop the workers.
 const FAN_OUT_PER_BYTE_LEFT: u64 = 16;
-/// A stream in which no job has ended for this long may be waiting for that commit.
+/// A stream in which no job was submitted or has ended for this long may be waiting for that commit.
 const STALLED_AFTER_MS: u64 = 10_000;
+/// No stream is refused while all promised memory is below this fraction of `maxmemory`.
+const PROMISED_FREELY_DIVISOR: u64 = 16;
+/// Records that take more than this fraction of `maxmemory` are to blame when it runs out.
+const BLAMED_DIVISOR: u64 = 4;
 
 /// A node's memory budget, as one of its shards sees it.
 #[derive(Debug, Clone, Copy)]
@@ -376,16 +380,22 @@ impl Budget {
         let (mut is_commit, mut new_jobs) = (None, 0);
         command.walk(&mut |element, context| {
             let Element::Command(write) = element else { return };
-            if self.refuses_promise(context.database, write, machine) {
-                let submission = write.submission();
-                new_jobs += u64::from(submission.is_some());
+            if let Some((key, job)) = write.submission()
+                && *is_commit.get_or_insert_with(|| command.is_commit())
+            {
+                new_jobs += u64::from(!machine.knows_job(context.database, key, &job.id));
                 // A commit that submits one job in place of its own adds nothing in the long run.
-                let fans_out = |(key, _): (&Key, _)| {
-                    new_jobs > 1 && self.refuses_fan_out(context.database, key, machine)
-                };
-                if !*is_commit.get_or_insert_with(|| command.is_commit()) || submission.is_some_and(fans_out)
-                {
-                    shortage = Some(if submission.is_some() { Shortage::JobIds } else { Shortage::Promises });
+                let stream = stream_at(machine, context.database, key).filter(|_| new_jobs > 1);
+                if stream.is_some_and(|stream| self.refuses_fan_out(stream, unapplied_bytes, machine)) {
+                    shortage = Some(Shortage::JobIds);
+                }
+            } else if self.refuses_promise(context.database, write, machine) {
+                if !*is_commit.get_or_insert_with(|| command.is_commit()) {
+                    shortage = Some(if write.submission().is_some() {
+                        Shortage::JobIds
+                    } else {
+                        Shortage::Promises
+                    });
                 }
             } else if let Command::Copy { from, .. } | Command::CopyTo { from, .. } = write {
                 let copied =
@@ -406,30 +416,44 @@ impl Budget {
         shortage
     }
 
-    /// Whether a stream's promised memory exceeds `factor` times the memory that is left.
-    fn exceeds_promises(&self, stream: &Stream, factor: u64, machine: &Machine) -> bool {
+    /// The promised memory by which a stream is judged, or 0 while the node has little.
+    fn promised_weight(&self, stream: &Stream, machine: &Machine) -> u64 {
         let total = self.promised_elsewhere + machine.bookkeeping().promised_bytes;
+        if total <= self.memory.bytes_max / PROMISED_FREELY_DIVISOR {
+            return 0;
+        }
         // The geometric mean makes many small streams leave room too.
-        let weight = stream.promised_bytes().isqrt() * total.isqrt();
-        total > self.memory.bytes_max / 16 && self.room(machine).is_some_and(|room| weight / factor > room)
+        stream.promised_bytes().isqrt() * total.isqrt()
     }
 
-    /// Whether a commit must wait with its submissions, because other jobs of the stream are freeing memory.
-    fn refuses_fan_out(&self, database: Database, key: &[u8], machine: &Machine) -> bool {
-        let stream = stream_at(machine, database, key)
-            .filter(|stream| self.exceeds_promises(stream, FAN_OUT_PER_BYTE_LEFT, machine));
-        stream.and_then(Stream::records).is_some_and(|records| {
-            let is_recent =
-                |ended_ms: u64| machine.last_stamp_ms() < ended_ms.saturating_add(STALLED_AFTER_MS);
-            records.ended_bytes() > self.ended_share() || records.last_ending_ms().is_some_and(is_recent)
-        })
+    /// Whether a stream gets no new deduplication records, timers or job records, although other writes still work.
+    pub(super) fn exceeds_promises(&self, stream: &Stream, machine: &Machine) -> bool {
+        let weight = self.promised_weight(stream, machine);
+        weight > 0 && self.room(machine).is_some_and(|room| weight / PROMISED_PER_BYTE_LEFT > room)
+    }
+
+    /// Whether records of this size are to blame when memory runs out.
+    pub(super) fn is_to_blame(&self, bytes: u64) -> bool {
+        bytes > self.memory.bytes_max / BLAMED_DIVISOR
+    }
+
+    /// Whether a commit must wait with its submissions, either because other jobs of the stream are freeing memory, or
+    /// because it would take the last of it from other clients. It and earlier writes may add `unapplied_bytes`.
+    fn refuses_fan_out(&self, stream: &Stream, unapplied_bytes: u64, machine: &Machine) -> bool {
+        let (weight, room) = (self.promised_weight(stream, machine), self.room(machine));
+        let is_short = weight > self.memory.bytes_max / PROMISED_FREELY_DIVISOR
+            && weight / FAN_OUT_PER_BYTE_LEFT > room.unwrap_or(0).saturating_sub(unapplied_bytes);
+        let is_recent = |at_ms: u64| machine.last_stamp_ms() < at_ms.saturating_add(STALLED_AFTER_MS);
+        let is_freeing = |records: &Records| {
+            records.ended_bytes() > self.ended_share() || records.last_progress_ms().is_some_and(is_recent)
+        };
+        is_short && (room.is_some() && self.is_to_blame(weight) || stream.records().is_some_and(is_freeing))
     }
 
     /// Whether `write` would add a deduplication record, a timer or a job record to a stream that holds too many.
     fn refuses_promise(&self, database: Database, write: &Command, machine: &Machine) -> bool {
         let if_over_share = |key: &[u8]| {
-            stream_at(machine, database, key)
-                .filter(|stream| self.exceeds_promises(stream, PROMISED_PER_BYTE_LEFT, machine))
+            stream_at(machine, database, key).filter(|stream| self.exceeds_promises(stream, machine))
         };
         let refuses_record = |key: &[u8], add: &Idempotent| {
             if_over_share(key).is_some_and(|stream| {

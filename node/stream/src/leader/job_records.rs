@@ -32,6 +32,7 @@ const RESULTS_DIVISOR: u64 = 4;
 struct Holder<'a> {
     database: Database,
     key: &'a Key,
+    stream: &'a Stream,
     records: &'a Records,
 }
 
@@ -106,7 +107,18 @@ impl Budget {
         if !results.is_empty() || all_ended <= self.ended_share() {
             return round(results);
         }
-        round(forget(&holders, self.share_per_queue(all_ended, is_urgent, holders.len()), is_urgent, now_ms))
+        // Dead jobs must not keep out the new jobs of their own stream, which are refused before other writes.
+        let keeps_jobs_out = |Holder { stream, records, .. }: &Holder<'_>| {
+            records.rerun_bytes() > records.index_bytes() / 2 && self.exceeds_promises(stream, machine)
+        };
+        let ends_reruns =
+            |holder: &Holder<'_>| self.is_to_blame(all_ended) && (is_urgent || keeps_jobs_out(holder));
+        round(forget(
+            &holders,
+            self.share_per_queue(all_ended, is_urgent, holders.len()),
+            ends_reruns,
+            now_ms,
+        ))
     }
 
     /// Like [`Budget::shrink_records`], for a shard whose disk is full. No record on which a replay depends is removed.
@@ -132,7 +144,7 @@ impl Budget {
         if !results.is_empty() || all_ended <= self.ended_share() {
             return round(results);
         }
-        round(forget(&holders, bytes_max, false, now_ms))
+        round(forget(&holders, bytes_max, |_| false, now_ms))
     }
 
     /// What each of at least `streams` queues may keep of `total`. While some memory is left, small streams wait for the
@@ -165,7 +177,7 @@ impl Machine {
         let holders = streams.filter_map(|(database, key, stream)| {
             let records = stream.records().filter(|all| all.ended_bytes() + all.offloadable_bytes() > 0)?;
             let is_free = !self.awaits_restore(stream) && accepts(database.slot_of(key), key);
-            is_free.then_some(Holder { database, key, records })
+            is_free.then_some(Holder { database, key, stream, records })
         });
         holders.collect()
     }
@@ -204,16 +216,20 @@ fn drop_details<'a>(
 }
 
 /// Removes old records from the streams whose ended ones take more than `bytes_max`.
-fn forget<'a>(holders: &[Holder<'a>], bytes_max: u64, ends_reruns: bool, now_ms: u64) -> Vec<Candidate<'a>> {
-    let has_old = |holder: &&Holder<'_>| {
-        let at_ms = holder.records.forgettable_at_ms(ends_reruns);
-        at_ms.is_some_and(|at_ms| at_ms.saturating_add(REMOVAL_DELAY_MS) <= now_ms)
-    };
+fn forget<'a>(
+    holders: &[Holder<'a>],
+    bytes_max: u64,
+    ends_reruns: impl Fn(&Holder<'_>) -> bool,
+    now_ms: u64,
+) -> Vec<Candidate<'a>> {
     let candidate = |holder: &Holder<'a>| {
-        holder
-            .candidate(holder.records.ended_bytes().saturating_sub(bytes_max), Saving::Forget { ends_reruns })
+        let (records, ends_reruns) = (holder.records, ends_reruns(holder));
+        records
+            .forgettable_at_ms(ends_reruns)
+            .filter(|at_ms| at_ms.saturating_add(REMOVAL_DELAY_MS) <= now_ms)?;
+        holder.candidate(records.ended_bytes().saturating_sub(bytes_max), Saving::Forget { ends_reruns })
     };
-    holders.iter().filter(has_old).filter_map(candidate).collect()
+    holders.iter().filter_map(candidate).collect()
 }
 
 /// The commands of the candidates that exceed their share most.

@@ -233,7 +233,9 @@ impl Shard {
     fn releases(&self) -> Vec<Command> {
         let read = |mut reply: Reply| reply.read_cold(cold::Access::Load).ok().map(|()| reply);
         let due = self.machine.streams_to_release(self.now_ms);
-        let due = due.filter_map(|(database, key)| self.machine.due_release(database, key, self.now_ms));
+        let due = due.filter_map(|(database, key)| {
+            self.machine.due_release(database, key, self.now_ms, &Default::default())
+        });
         due.filter_map(|(due, fields)| due.command(fields.into_iter().map(read).collect())).collect()
     }
 

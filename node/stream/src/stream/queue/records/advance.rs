@@ -1,7 +1,8 @@
 //! Keeps the records and the queue in step: follows what groups and trims do, and appends and withdraws jobs.
 
 use super::journal::EntryEvent;
-use super::record::{Ending, JobRecord, Part, Phase};
+use super::part::Part;
+use super::record::{Ending, JobRecord, Phase};
 use super::table::{Index, Records};
 use crate::base::varint::strings;
 use crate::command::{Rule, Rules, Settings};
@@ -318,9 +319,12 @@ impl Stream {
         }
     }
 
-    /// XCANCEL for one job.
+    /// XCANCEL for one job. A dead one no longer keeps its inputs for a replay.
     pub(crate) fn cancel_job(&mut self, number: u64, pass: &mut Pass) {
         self.refresh(number, pass);
+        if self.record(number).is_some_and(JobRecord::keeps_inputs_for_replay) {
+            self.records_mut().update(number, |record| record.set_may_rerun(false));
+        }
         self.withdraw(number, Ending::Cancelled, pass);
     }
 

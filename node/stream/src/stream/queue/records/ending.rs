@@ -3,7 +3,8 @@
 //! A job may have any number of dependents. Its record therefore stores how far they have been notified, and that work
 //! continues in later log entries if there is much of it.
 
-use super::record::{ALL_NOTIFIED, Ending, JobRecord, Part, Phase};
+use super::part::Part;
+use super::record::{ALL_NOTIFIED, Ending, JobRecord, Phase};
 use super::table::{Index, Records};
 use alloc::vec::Vec;
 

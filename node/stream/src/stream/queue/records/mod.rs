@@ -2,6 +2,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | `part` | the parts of a record, and links to values that have left it |
 //! | `record` | one record and its packed strings |
 //! | `table` | stores the records, and derives every index from them |
 //! | `details` | moves large values out of the records, so that they can leave memory |
@@ -18,6 +19,7 @@ mod advance;
 mod details;
 mod ending;
 mod journal;
+mod part;
 mod record;
 mod release;
 mod retention;
@@ -29,8 +31,8 @@ mod validate;
 pub use table::RecordStats;
 
 pub(crate) use advance::{Pass, Work};
-pub(crate) use details::Detail;
 pub(crate) use journal::{EntryEvent, Journal};
-pub(crate) use record::{Ending, JobRecord, Part, Phase, merged_notes};
+pub(crate) use part::{Detail, Part};
+pub(crate) use record::{Ending, JobRecord, Phase, merged_notes};
 pub(crate) use rows::record_changes;
 pub(crate) use table::{RecordDebris, Records};

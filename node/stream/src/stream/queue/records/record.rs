@@ -1,6 +1,6 @@
 //! One job record. The order of variants, fields and parts is part of format level 9.
 
-use super::details::{Detail, Link};
+use super::part::{Detail, Link, Part};
 use crate::base::varint::{self, strings};
 use crate::command::{NOTE_BYTES_MAX, NOTES_MAX, Note};
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -94,24 +94,6 @@ pub(crate) struct Head {
     pub(super) is_pinned: bool,
 }
 
-/// The strings of a record, in the order in which they are stored.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Part {
-    Id,
-    Group,
-    /// The name of UNIQUE or DEBOUNCE, after one byte that says which.
-    Name,
-    /// The names and values of a held job's entry.
-    Fields,
-    /// The numbers of the inputs, as varints.
-    Inputs,
-    Error,
-    /// Names and values, ordered by name.
-    Notes,
-    /// A [`Link`] for each value that has left the other parts. It is omitted if empty, as it is below format level 10.
-    Links,
-}
-
 const PARTS: usize = Part::Links as usize + 1;
 
 /// The strings of a record, by [`Part`].
@@ -201,7 +183,7 @@ impl JobRecord {
     pub(crate) fn detail(&self, part: Part) -> Detail<'_> {
         let parts = self.parts();
         let link = Link::all(parts.get(Part::Links)).find(|link| link.part == part);
-        link.map_or(Detail::Inline(parts.get(part)), Detail::Stored)
+        link.map_or_else(|| Detail::Inline(parts.get(part)), Detail::Stored)
     }
 
     /// The notes, ordered by name.
@@ -287,6 +269,10 @@ impl JobRecord {
     /// Whether the job is dead, and pins its inputs until its record is removed.
     pub(super) fn awaits_replay(&self) -> bool {
         self.may_rerun() && self.is_dead()
+    }
+
+    pub(crate) fn keeps_inputs_for_replay(&self) -> bool {
+        self.awaits_replay() && self.pins_inputs()
     }
 
     pub(crate) fn has_expired(&self, now_ms: u64) -> bool {

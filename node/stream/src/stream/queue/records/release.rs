@@ -3,8 +3,8 @@
 //! Such a job keeps its turn: while it is the first that is due, the leader releases those behind it too.
 
 use super::advance::Pass;
-use super::details::Detail;
-use super::record::{Ending, JobRecord, Part};
+use super::part::{Detail, Part};
+use super::record::{Ending, JobRecord};
 use super::table::{Index, Records};
 use crate::command::ReleasedJob;
 use crate::stream::Stream;

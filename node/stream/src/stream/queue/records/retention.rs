@@ -72,9 +72,15 @@ impl Records {
             .min(self.sizes.bytes + self.sizes.evictable_stored - evictable)
     }
 
-    /// When a job last ended, as far as the records still tell.
-    pub(crate) fn last_ending_ms(&self) -> Option<u64> {
-        self.index(Index::Ended).last().map(|[_, ended_ms, _]| ended_ms)
+    /// When a job was last submitted or has last ended, as far as the records still tell.
+    pub(crate) fn last_progress_ms(&self) -> Option<u64> {
+        let submitted_ms = self.get(self.header.last_number).map(|record| record.head.submitted_ms);
+        self.index(Index::Ended).last().map(|[_, ended_ms, _]| ended_ms).max(submitted_ms)
+    }
+
+    /// The part of [`Records::ended_bytes`] that a replay or a rewind depends on, without notes and errors.
+    pub(crate) fn rerun_bytes(&self) -> u64 {
+        self.sizes.evictable[RERUN_CLASS] - self.sizes.detailed[RERUN_CLASS] + self.replay_input_bytes()
     }
 
     /// The first record of a class, with the time at which it will have been kept for `age_ms`.
@@ -97,7 +103,7 @@ impl Records {
     /// Like [`Records::next_to_evict`]. With `ends_reruns`, [`RERUN_CLASS`] gives way too if it holds most.
     fn next_to_forget(&self, ends_reruns: bool) -> Option<(u64, u64)> {
         let id_bytes = |class: usize| self.sizes.evictable[class] - self.sizes.detailed[class];
-        let holds_most = id_bytes(RERUN_CLASS) + self.replay_input_bytes() > id_bytes(0) + id_bytes(1);
+        let holds_most = self.rerun_bytes() > id_bytes(0) + id_bytes(1);
         let of_reruns =
             self.oldest(Index::Evictable, RERUN_CLASS, KEPT_MS_MIN).filter(|_| ends_reruns && holds_most);
         of_reruns.or_else(|| {

@@ -3,7 +3,8 @@
 //! Row 0 is the header in postcard's encoding. Any other row is a record's head in that encoding, followed by its parts.
 //! A record that needs format level 10 starts with two more bytes: [`RecordRow::LEVEL_10`], and 1 if its job may run again.
 
-use super::record::{JobRecord, Part};
+use super::part::Part;
+use super::record::JobRecord;
 use super::table::{Header, Records};
 use crate::command::RecordRow;
 use crate::stream::Stream;

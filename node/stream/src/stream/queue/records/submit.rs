@@ -1,7 +1,8 @@
 //! Creates the record of a submission, or merges the submission into another job.
 
 use super::advance::Pass;
-use super::record::{Head, JobRecord, Part, Phase, packed};
+use super::part::Part;
+use super::record::{Head, JobRecord, Phase, packed};
 use super::table::Records;
 use crate::base::varint;
 use crate::command::{ExpireWhen, JobRelation, Rule, Rules, Xsubmit};

@@ -3,7 +3,8 @@
 //! Every index row follows from one record alone, so a copy can load the records in any order.
 
 use super::journal::EntryEvent;
-use super::record::{ALL_NOTIFIED, JobRecord, Part, Phase};
+use super::part::Part;
+use super::record::{ALL_NOTIFIED, JobRecord, Phase};
 use crate::base::{Validity, same, same_rows};
 use crate::command::{JobList, Note};
 use crate::containers::{

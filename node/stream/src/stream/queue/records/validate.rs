@@ -1,6 +1,7 @@
 //! Compares the job records with each other, and with the stream's entries and groups.
 
-use super::record::{JobRecord, Part, Phase};
+use super::part::Part;
+use super::record::{JobRecord, Phase};
 use super::table::{Index, Records};
 use crate::base::{Validity, require, same};
 use crate::stream::Stream;

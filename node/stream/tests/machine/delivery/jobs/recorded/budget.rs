@@ -215,10 +215,49 @@ fn a_fan_out_leaves_room_for_other_clients_unless_its_queue_has_stalled() {
     };
     end_jobs(&mut shard, 1000);
     let used_bytes = 64 * MIB - shard.machine.stats().memory_bytes - 10_000;
-    let short = Budget { promised_elsewhere: 40 * MIB, ..budget(used_bytes) };
+    let short = Budget { promised_elsewhere: 400 * MIB, ..budget(used_bytes) };
     let refusals = ["a", "a b"].map(|pages| short.exceeded_share(&commit(pages), &shard.machine, 0));
     assert_eq!(refusals, [None, Some(Shortage::JobIds)]);
+    let full = Budget { promised_elsewhere: 400 * MIB, ..budget(65 * MIB) };
+    assert_eq!(full.exceeded_share(&commit("a b"), &shard.machine, 0), Some(Shortage::JobIds));
     shard.wait_ms(10_000);
     shard.run(xadd("s", "*", "k x"));
-    assert_eq!(short.exceeded_share(&commit("a b"), &shard.machine, 0), None);
+    for budget in [short, full] {
+        assert_eq!(budget.exceeded_share(&commit("a b"), &shard.machine, 0), None);
+    }
+
+    // A stream that holds much of the memory never takes the last of it, not even together with writes in flight.
+    let heavy = Budget { promised_elsewhere: 4000 * MIB, ..budget(60 * MIB) };
+    let refusals = [0, 3 * MIB].map(|ahead| heavy.exceeded_share(&commit("a b"), &shard.machine, ahead));
+    assert_eq!(refusals, [None, Some(Shortage::JobIds)]);
+}
+
+#[test]
+fn dead_flows_make_room_for_new_jobs_but_not_for_the_data_of_others() {
+    let mut shard = at_level_10();
+    shard.run(dead_letters());
+    for flow in 0..40 {
+        let pages = Vec::from_iter((0..200).map(|page| key(&format!("{flow}.{page}"))));
+        let mut commands =
+            Vec::from_iter(pages.iter().map(|id| xsubmit(Xsubmit { id: id.clone(), ..submitting("") })));
+        let relation = Some(JobRelation::After(pages.clone()));
+        commands.push(xsubmit(Xsubmit { relation, ..submitting(&format!("bind {flow}")) }));
+        commands.push(on_records(RecordCommand::Cancel(pages)));
+        shard.machine.apply(Stamp { now_ms: shard.now_ms }, &exec(commands), false);
+        let fatal = settling(SettleAction::Fatal, &shard.receipts::<1>("a"));
+        shard.run(Command::Xsettle(Box::new(fatal)));
+        shard.lead(1);
+    }
+    shard.lead(120_000);
+    assert_eq!(shard.job_totals("total-dead"), "40");
+    shrink(&mut shard, budget(70 * MIB));
+    assert_eq!(shard.job_totals("ended"), "8040");
+
+    let used_bytes = shard.machine.stats().memory_bytes;
+    let memory = MemoryLimit { bytes_max: used_bytes + used_bytes / 10, bytes_elsewhere: 0, evicts: true };
+    let (own, job) = (Budget { memory, ..budget(0) }, xsubmit(submitting("new")));
+    assert_eq!(own.exceeded_share(&job, &shard.machine, 0), Some(Shortage::JobIds));
+    shrink(&mut shard, own);
+    assert_eq!(own.exceeded_share(&job, &shard.machine, 0), None);
+    assert_eq!(shard.record_fields("39.0", "state"), "cancelled");
 }

@@ -51,6 +51,16 @@ fn the_inputs_go_with_their_dead_dependent() {
 }
 
 #[test]
+fn cancelling_a_dead_job_lets_its_inputs_go() {
+    let mut shard = Shard::with_details();
+    shard.run(retain_jobs(None, Some(1)));
+    dead_flow(&mut shard);
+    assert_eq!(shard.run(cancel_jobs("bind")), "[dead]");
+    shard.lead(101_000);
+    assert_eq!(shard.job_states("page bind"), "nil, nil");
+}
+
+#[test]
 fn a_replay_remembers_the_expiry_under_jobs_bytes() {
     let mut shard = Shard::with_details();
     shard.run(retain_jobs(None, Some(1)));
