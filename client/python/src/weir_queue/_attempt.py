@@ -143,7 +143,7 @@ class Attempt:
 
     def fans_out(self) -> bool:
         """Whether its commit submits several jobs. Only other jobs of the queue may be able to make room for those."""
-        return self.has_commit() and sum(write[0] == "XSUBMIT" for write in self.job._writes) > 1
+        return self.has_commit() and sum(write[0] in ("XSUBMIT", b"XSUBMIT") for write in self.job._writes) > 1
 
     def notes(self) -> dict[str, bytes]:
         """Returns the notes that go with the settlement."""
