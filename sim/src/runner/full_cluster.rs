@@ -164,6 +164,7 @@ impl Run {
             all_replicas_return: plan.do_all_replicas_return(),
             has_short_timeouts: plan.has_fault(|fault| matches!(fault, Fault::ShortTimeouts { .. })),
             conditions,
+            limits_replies: plan.settings.iter().any(|(name, _)| name == "client-output-buffer-limit"),
             write_time: conditions.map_or(Duration::ZERO, |conditions| conditions.write_time()),
             reports: Rc::default(),
             calls_max: plan.calls_max,

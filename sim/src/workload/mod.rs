@@ -146,6 +146,8 @@ pub(crate) struct Stage {
     /// Whether every replica is running and reachable once the faults have ended.
     pub(crate) all_replicas_return: bool,
     pub(crate) has_short_timeouts: bool,
+    /// Whether the plan changes `client-output-buffer-limit`, so that large replies may be refused.
+    pub(crate) limits_replies: bool,
     pub(crate) conditions: Option<Conditions>,
     /// How long the conditions may delay a write. Added to the timeouts of clients.
     pub(crate) write_time: Duration,

@@ -60,6 +60,7 @@ fn new_stage(pair: &Pair, number: usize, crowd: Crowd, seed: u64) -> Stage {
         all_replicas_return: false,
         has_short_timeouts: false,
         conditions: None,
+        limits_replies: false,
         write_time: Duration::ZERO,
         patience_max: Duration::from_secs(1),
         reports: Rc::default(),

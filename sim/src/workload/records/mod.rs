@@ -26,7 +26,8 @@ pub(super) async fn run(mut manager: Worker, mut producer: Worker, mut consumers
             worker.client.set_plain();
         }
     }
-    let queue = Rc::new(Queue::new(&manager.stage.keys[0], manager.client.rng()));
+    let queue =
+        Rc::new(Queue::new(&manager.stage.keys[0], manager.stage.limits_replies, manager.client.rng()));
     manager::create(&mut manager, &queue).await;
     let tasks = Vec::from_iter(consumers.into_iter().map(|me| spawn_local(consumer::run(me, queue.clone()))));
     join(manager::run(&mut manager, &queue), producer::run(&mut producer, &queue)).await;

@@ -34,13 +34,15 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn new(tag: &str, rng: &mut StdRng) -> Self {
+    pub(super) fn new(tag: &str, limits_replies: bool, rng: &mut StdRng) -> Self {
+        // The final read returns all notes in one reply.
+        let paddings: &[usize] = if limits_replies { &[0, 200] } else { &[0, 200, 12_000, 40_000] };
         Self {
             key: format!("{{{tag}}}:records"),
             lease_ms: rng.random_range(60..160),
             has_keys: rng.random_bool(0.6),
             has_filter: rng.random_bool(0.3),
-            padding_bytes_max: *pick(rng, &[0, 200, 12_000, 40_000]),
+            padding_bytes_max: *pick(rng, paddings),
             history: RefCell::default(),
             known: RefCell::default(),
         }
