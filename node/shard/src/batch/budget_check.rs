@@ -99,13 +99,10 @@ impl BudgetCheck {
                     growth.bookkeeping() > 0 && unapplied.bookkeeping() > amounts.unapplied_max;
                 let must_wait =
                     has_writes_ahead && (risks_index || is_far_ahead || risks_reserve && committed.is_none());
-                // Many fan-outs may be repeated at once, and each may be large.
-                let commit_bytes = unapplied.commit_bytes.saturating_add(growth.commit_bytes);
-                let ahead_bytes = unapplied.job_bytes.saturating_add(if growth.commit_bytes > 0 {
-                    commit_bytes
-                } else {
-                    0
-                });
+                // Many fan-outs may be repeated at once. A commit's own estimate is left out: it is far too high for
+                // payloads that go to disk, and would refuse the commit for good.
+                let commits_ahead = if growth.commit_bytes > 0 { unapplied.commit_bytes } else { 0 };
+                let ahead_bytes = unapplied.job_bytes.saturating_add(commits_ahead);
                 let mut shortage = None;
                 if amounts.is_full
                     && growth.index.bytes > 0

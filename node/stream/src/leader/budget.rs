@@ -43,6 +43,8 @@ const PROMISED_PER_BYTE_LEFT: u64 = 8;
 const FAN_OUT_PER_BYTE_LEFT: u64 = 16;
 /// A stream in which no job was submitted or has ended for this long may be waiting for that commit.
 const STALLED_AFTER_MS: u64 = 10_000;
+/// The same for a stream with many ended records, which can be removed only after 100 s.
+const STALLED_WITH_ENDED_AFTER_MS: u64 = 110_000;
 /// No stream is refused while all promised memory is below this fraction of `maxmemory`.
 const PROMISED_FREELY_DIVISOR: u64 = 16;
 /// Records that take more than this fraction of `maxmemory` are to blame when it runs out.
@@ -119,7 +121,7 @@ impl Shortage {
                 "OOM the group's replayed entries of this ordering key fill their share of maxmemory: repeat this when its workers have finished some"
             }
             Shortage::JobIds => {
-                "OOM this stream's deduplication ids and job records, which are kept until 100 seconds after their job has ended, fill its share of maxmemory: try later, or raise maxmemory"
+                "OOM this stream's deduplication ids and job records, which are kept until 100 seconds after their job has ended, fill its share of maxmemory: try later, or raise maxmemory. Dead jobs keep their inputs until their letters are replayed or purged"
             }
             Shortage::Promises => {
                 "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: try later, raise maxmemory, or lower IDMP-DURATION of the streams with most ids with XCFGSET, which forgets those ids"
@@ -438,14 +440,17 @@ impl Budget {
     }
 
     /// Whether a commit must wait with its submissions, either because other jobs of the stream are freeing memory, or
-    /// because it would take the last of it from other clients. It and earlier writes may add `unapplied_bytes`.
+    /// because it would take the last of it from other clients. Earlier writes may add `unapplied_bytes`.
     fn refuses_fan_out(&self, stream: &Stream, unapplied_bytes: u64, machine: &Machine) -> bool {
         let (weight, room) = (self.promised_weight(stream, machine), self.room(machine));
         let is_short = weight > self.memory.bytes_max / PROMISED_FREELY_DIVISOR
             && weight / FAN_OUT_PER_BYTE_LEFT > room.unwrap_or(0).saturating_sub(unapplied_bytes);
-        let is_recent = |at_ms: u64| machine.last_stamp_ms() < at_ms.saturating_add(STALLED_AFTER_MS);
         let is_freeing = |records: &Records| {
-            records.ended_bytes() > self.ended_share() || records.last_progress_ms().is_some_and(is_recent)
+            let has_ended = records.ended_bytes().saturating_sub(records.rerun_bytes()) > self.ended_share();
+            let patience_ms = if has_ended { STALLED_WITH_ENDED_AFTER_MS } else { STALLED_AFTER_MS };
+            records
+                .last_progress_ms()
+                .is_some_and(|at_ms| machine.last_stamp_ms() < at_ms.saturating_add(patience_ms))
         };
         is_short && (room.is_some() && self.is_to_blame(weight) || stream.records().is_some_and(is_freeing))
     }

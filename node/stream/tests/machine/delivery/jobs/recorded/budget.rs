@@ -253,6 +253,15 @@ fn dead_flows_make_room_for_new_jobs_but_not_for_the_data_of_others() {
     shrink(&mut shard, budget(70 * MIB));
     assert_eq!(shard.job_totals("ended"), "8040");
 
+    shard.run(xsubmit(submitting("split")));
+    let guard = Xsettle { guard: true, ..settling(Done, &shard.receipts::<1>("a")) };
+    let pages = ["a", "b"].map(|page| xsubmit(submitting(page)));
+    let fan_out = exec([Command::Xsettle(Box::new(guard))].into_iter().chain(pages).collect());
+    shard.wait_ms(10_000);
+    shard.run(xadd("other", "*", "k x"));
+    let full = Budget { promised_elsewhere: 40 * MIB, ..budget(70 * MIB) };
+    assert_eq!(full.exceeded_share(&fan_out, &shard.machine, 0), None);
+
     let used_bytes = shard.machine.stats().memory_bytes;
     let memory = MemoryLimit { bytes_max: used_bytes + used_bytes / 10, bytes_elsewhere: 0, evicts: true };
     let (own, job) = (Budget { memory, ..budget(0) }, xsubmit(submitting("new")));
