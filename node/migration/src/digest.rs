@@ -476,7 +476,8 @@ impl Hasher {
             | JobRow::Losses(_)
             | JobRow::WidenOnly(_)
             | JobRow::Suspect(..)
-            | JobRow::Joint(..) => {}
+            | JobRow::Joint(..)
+            | JobRow::JointSuccesses(_) => {}
             JobRow::Header(None)
             | JobRow::Lease(_, None)
             | JobRow::Follows(_, None)

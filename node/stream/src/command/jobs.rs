@@ -97,6 +97,8 @@ pub enum JointRetry {
     Expired(u32),
     /// Like `Limited`, for a job whose whole batch was postponed. The number of such jobs can lower the limit further.
     Postponed(u32),
+    /// Like `Limited`, for a job that has failed in a batch above its limit. The successes of others no longer raise it.
+    Fixed(u32),
 }
 
 /// What XSETTLE does with an attempt.
@@ -280,6 +282,8 @@ pub enum JobRow {
     Follows(EntryId, Option<EntryId>),
     /// The joint retries of a pending entry. Needs format level 10.
     Joint(EntryId, Option<JointRetry>),
+    /// How many jobs with a limit have succeeded since one last failed. Needs format level 10.
+    JointSuccesses(u32),
 }
 
 /// What a [`JobRow`] is about.
@@ -320,7 +324,7 @@ impl JobRow {
             JobRow::LastTake(..) => (Format::Level8, JobTopic::Tokens),
             JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) => (Format::Level9, JobTopic::Policy),
             JobRow::Suspect(..) | JobRow::Follows(..) => (Format::Level9, JobTopic::Receipts),
-            JobRow::Joint(..) => (Format::Level10, JobTopic::Receipts),
+            JobRow::Joint(..) | JobRow::JointSuccesses(_) => (Format::Level10, JobTopic::Receipts),
         }
     }
 
@@ -334,6 +338,7 @@ impl JobRow {
                 | JobRow::WidenOnly(_)
                 | JobRow::Suspect(..)
                 | JobRow::Joint(..)
+                | JobRow::JointSuccesses(_)
         )
     }
 

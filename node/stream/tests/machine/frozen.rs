@@ -37,8 +37,9 @@ frozen! {
     RecordQuery: Jobs Summary List;
     JobList: Scheduled Blocked Ended;
     SettleAction: Done Fail Fatal Silent Renew Unstarted Together;
-    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect Follows Joint;
-    JointRetry: Limited Running Expired Postponed;
+    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect Follows Joint
+        JointSuccesses;
+    JointRetry: Limited Running Expired Postponed Fixed;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
         KeyRate PriorityField PriorityRatio Filter JitterPercent WidenOnly Narrow;
     HyperLogLogEdit: Add Merge CacheCount;

@@ -366,14 +366,14 @@ impl Group {
             SettleAction::Fatal => (attempt, Cause::Fatal, now_ms),
             _ if is_scheduled => return,
             _ => {
-                let is_free = batch.is_some() && self.may_fail_jointly(id);
+                let is_free = batch.is_some_and(|jobs| self.may_fail_jointly(id, jobs));
                 let counted = attempt.saturating_sub(is_free.into());
                 (counted, Cause::Nack, self.backoff_end_ms(id, counted.max(is_free.into()), now_ms))
             }
         };
         match (action, batch) {
             (SettleAction::Fail, Some(jobs)) => self.split_batch(id, jobs),
-            (SettleAction::Fail, None) => self.forget_joint_retries(id),
+            (SettleAction::Fail, None) => self.fail_alone(id),
             (SettleAction::Silent, Some(_)) => self.postpone_batch(id),
             (SettleAction::Silent, None) if delay_ms > Some(0) => self.postpone_alone(id),
             _ => {}

@@ -1,9 +1,10 @@
 //! *Joint retries*: jobs that failed together, in a crash or as a batch, are retried together. See ADR 0060.
 //!
 //! A joint retry that fails in the same way spends no attempt. It lowers the job's limit instead, until the job runs alone.
+//! When the cause was an outage, the successes that follow let the remaining jobs form large batches again.
 
 use super::Jobs;
-use crate::command::{JOBS_MAX, JointRetry};
+use crate::command::{JOBS_MAX, JobReceipt, JointRetry};
 use crate::stream::queue::alternation::GOLDEN_RATIO;
 use crate::stream::{Group, PendingRow};
 use weir_types::EntryId;
@@ -22,7 +23,8 @@ impl JointRetry {
             JointRetry::Limited(limit)
             | JointRetry::Running { limit, .. }
             | JointRetry::Expired(limit)
-            | JointRetry::Postponed(limit) => limit,
+            | JointRetry::Postponed(limit)
+            | JointRetry::Fixed(limit) => limit,
         }
     }
 
@@ -44,6 +46,12 @@ impl Jobs {
         if let Some(&(JointRetry::Running { limit, .. } | JointRetry::Expired(limit))) = self.joint.get(&id) {
             self.set_joint(id, (limit < FIRST_LIMIT).then_some(JointRetry::Limited(limit)));
         }
+    }
+
+    /// The batch size that the recent successes allow. It doubles with each batch that succeeds. The last few jobs with a
+    /// limit are probably bad ones, and stay apart.
+    fn recovered_limit(&self) -> u32 {
+        u64::from(self.joint_successes.min(FIRST_BATCH_LIMIT)).min(self.joint.len() as u64 / 2) as u32
     }
 
     /// Divides all jobs whose batches were postponed into two parts. A rate limit postpones many, which therefore keep
@@ -74,25 +82,52 @@ impl Group {
         match self.joint_retry(id)? {
             JointRetry::Running { limit: limit @ 2.., .. } => Some(limit),
             _ if self.was_taken_as_suspect(id) => None,
-            JointRetry::Limited(limit) => Some(limit),
+            JointRetry::Limited(limit) => Some(limit.max(self.jobs.as_ref()?.recovered_limit())),
+            JointRetry::Fixed(limit) => Some(limit),
             JointRetry::Postponed(limit) => Some(limit.min(self.jobs.as_ref()?.postponed_limit(now_ms))),
             _ => None,
         }
     }
 
-    /// Whether a failure of the job's batch spends no attempt.
-    pub(crate) fn may_fail_jointly(&self, id: EntryId) -> bool {
-        (2..FIRST_LIMIT).contains(&self.joint_limit(id))
+    /// Counts the live receipts of a DONE whose jobs have a limit.
+    #[inline]
+    pub(super) fn count_joint_successes(&mut self, receipts: &[JobReceipt]) {
+        if self.jobs.as_ref().is_none_or(|jobs| jobs.joint.is_empty()) {
+            return;
+        }
+        let has_limit =
+            |id| matches!(self.joint_retry(id), Some(JointRetry::Limited(_) | JointRetry::Fixed(_)));
+        let count =
+            receipts.iter().filter(|receipt| has_limit(receipt.id) && self.is_live(**receipt)).count();
+        let jobs = self.jobs.get_or_insert_default();
+        jobs.joint_successes = jobs.joint_successes.saturating_add(count as u32);
     }
 
-    /// Lowers the limit of a job whose batch of `jobs` has failed.
+    /// Whether the failure of the job in a batch of `jobs` spends no attempt.
+    pub(crate) fn may_fail_jointly(&self, id: EntryId, jobs: u32) -> bool {
+        (2..FIRST_LIMIT).contains(&self.joint_limit(id))
+            || matches!(self.joint_retry(id), Some(JointRetry::Limited(limit)) if limit < jobs)
+    }
+
+    /// Lowers the limit of a job whose batch of `jobs` has failed. A batch may exceed a job's limit only once.
     pub(crate) fn split_batch(&mut self, id: EntryId, jobs: u32) {
-        let limit = match self.joint_limit(id) {
+        let lower = match self.joint_limit(id) {
             FIRST_LIMIT => FIRST_BATCH_LIMIT,
-            FIRST_BATCH_LIMIT => jobs.min(FIRST_BATCH_LIMIT - 1),
-            limit => limit.min(jobs).div_ceil(PARTS),
+            FIRST_BATCH_LIMIT => jobs.clamp(1, FIRST_BATCH_LIMIT - 1),
+            limit => limit.min(jobs).div_ceil(PARTS).max(1),
         };
-        self.set_joint_retry(id, JointRetry::Limited(limit.max(1)));
+        let joint = match self.joint_retry(id) {
+            Some(JointRetry::Limited(limit)) if limit < jobs => JointRetry::Fixed(limit),
+            Some(JointRetry::Fixed(_)) => JointRetry::Fixed(lower),
+            _ => JointRetry::Limited(lower),
+        };
+        self.fail_within_limit(id, joint);
+    }
+
+    fn fail_within_limit(&mut self, id: EntryId, joint: JointRetry) {
+        let jobs = self.jobs.get_or_insert_default();
+        jobs.set_joint(id, Some(joint));
+        jobs.joint_successes = 0;
     }
 
     /// Records that a job was postponed with its whole batch.
@@ -103,14 +138,17 @@ impl Group {
     /// Records that a job was postponed on its own. If its batch was postponed before, it must not hold up another.
     pub(crate) fn postpone_alone(&mut self, id: EntryId) {
         if self.joint_retry(id).is_some_and(JointRetry::is_postponed) {
-            self.set_joint_retry(id, JointRetry::Limited(1));
+            self.set_joint_retry(id, JointRetry::Fixed(1));
         }
     }
 
-    /// Removes the limit of a job that has reported a failure of its own.
-    pub(crate) fn forget_joint_retries(&mut self, id: EntryId) {
-        if let Some(jobs) = &mut self.jobs {
-            jobs.set_joint(id, None);
+    /// Records that a job has failed alone. If it had failed in a batch before, an outage may still be the cause.
+    pub(crate) fn fail_alone(&mut self, id: EntryId) {
+        match (self.joint_retry(id), &mut self.jobs) {
+            (Some(JointRetry::Limited(_)), _) => self.fail_within_limit(id, JointRetry::Limited(1)),
+            (Some(JointRetry::Fixed(_)), _) => self.fail_within_limit(id, JointRetry::Fixed(1)),
+            (Some(_), Some(jobs)) => jobs.set_joint(id, None),
+            _ => {}
         }
     }
 

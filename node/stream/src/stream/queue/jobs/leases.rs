@@ -148,6 +148,9 @@ impl Group {
         rules: Rules,
     ) -> Vec<Verdict> {
         let receipts = &settle.receipts;
+        if settle.action == SettleAction::Done {
+            self.count_joint_successes(receipts);
+        }
         let mut ids = Vec::from_iter(receipts.iter().map(|receipt| receipt.id));
         if rules.has(Rule::Runs) {
             ids.sort_unstable();

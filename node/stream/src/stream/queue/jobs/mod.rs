@@ -52,6 +52,8 @@ pub(crate) struct Jobs {
     /// The entries in `leases` that were suspects when they were taken. A pending row shows that only while it is released.
     suspects: CowMap<EntryId, ()>,
     joint: CowMap<EntryId, JointRetry>,
+    /// How many jobs with a limit in `joint` have succeeded since one last failed.
+    joint_successes: u32,
     pub(crate) runs: Runs,
     errors: Errors,
     quota: Option<Quota>,

@@ -71,6 +71,10 @@ impl Jobs {
             10 => Box::new(self.suspects.iter_from(from).map(|(id, ())| JobRow::Suspect(*id, true))),
             11 => Box::new(self.options.rows_since(Options::default()).into_iter()),
             12 => Box::new(self.joint.iter_from(from).map(|(id, joint)| JobRow::Joint(*id, Some(*joint)))),
+            13 => {
+                let successes = (self.joint_successes > 0).then_some(self.joint_successes);
+                Box::new(successes.map(JobRow::JointSuccesses).into_iter())
+            }
             _ => return None,
         })
     }
@@ -105,6 +109,10 @@ impl Jobs {
             )
             .chain(suspects.map(|(id, mark)| JobRow::Suspect(id, mark.is_some())))
             .chain(joint.map(|(id, joint)| JobRow::Joint(id, joint.copied())))
+            .chain(
+                (old.map_or(0, |old| old.joint_successes) != self.joint_successes)
+                    .then_some(JobRow::JointSuccesses(self.joint_successes)),
+            )
     }
 }
 
@@ -155,7 +163,12 @@ impl Group {
                 JobRow::Suspect(id, present) => _ = jobs.suspects.set(*id, present.then_some(())),
                 JobRow::Joint(
                     _,
-                    Some(JointRetry::Limited(0) | JointRetry::Expired(0) | JointRetry::Postponed(0)),
+                    Some(
+                        JointRetry::Limited(0)
+                        | JointRetry::Expired(0)
+                        | JointRetry::Postponed(0)
+                        | JointRetry::Fixed(0),
+                    ),
                 ) => return None,
                 JobRow::Joint(_, Some(JointRetry::Running { limit, next_limit }))
                     if !(1..=*limit).contains(next_limit) =>
@@ -163,6 +176,7 @@ impl Group {
                     return None;
                 }
                 JobRow::Joint(id, joint) => jobs.set_joint(*id, *joint),
+                JobRow::JointSuccesses(count) => jobs.joint_successes = *count,
                 JobRow::Error(id, text) => jobs.errors.set(*id, text.as_deref()),
                 JobRow::Payload(id, fields) => jobs.set_payload(*id, fields.as_deref()),
                 JobRow::LastTake(consumer, take) => jobs.set_last_take(*consumer, take.clone()),

@@ -44,7 +44,9 @@ impl Group {
         }
         for (id, joint) in jobs.joint.iter() {
             let fits = match joint {
-                JointRetry::Limited(_) | JointRetry::Postponed(_) => self.pending().get(*id).is_some(),
+                JointRetry::Limited(_) | JointRetry::Postponed(_) | JointRetry::Fixed(_) => {
+                    self.pending().get(*id).is_some()
+                }
                 JointRetry::Running { .. } => jobs.suspects.contains_key(id),
                 JointRetry::Expired(_) => jobs.suspects.contains_key(id) && !self.is_running(*id),
             };

@@ -106,12 +106,12 @@ fn a_batch_is_retried_whole_twice_and_then_in_parts_until_its_bad_job_is_alone()
     for mut shard in queues(1, 3) {
         let first = receipt_of(&shard.jobs(take("a", 1))[0]);
         shard.settle(Together { is_silent: false, jobs: 100 }, &[first]);
-        for limit in [9999, 100, 13, 2, 1] {
+        for limit in [9999, 100, 13, 2, 1, 1] {
             let job = shard.jobs(take("a", 1)).remove(0);
             assert_eq!(values(&job, "attempt suspect together"), format!("2 0 {limit}"));
             shard.settle(Together { is_silent: false, jobs: limit.clamp(2, 100) }, &[receipt_of(&job)]);
         }
-        // A worker that ignores the limit gets no further free attempts.
+        // A worker that ignores the limit gets only one further free attempt.
         assert_eq!(state_of(&shard, "1-0"), "retrying 2");
     }
 }
@@ -122,13 +122,7 @@ type Buffer = Vec<(JobReceipt, usize)>;
 /// Runs one batch of up to 100 jobs within their limits. It is postponed unless `succeeds`. Returns its size.
 fn run_batch(shard: &mut Shard, buffer: &mut Buffer, succeeds: impl FnOnce(&[JobReceipt]) -> bool) -> usize {
     shard.wait_ms(7);
-    let jobs = shard.jobs(take("a", 100 - buffer.len() as u32));
-    buffer.extend(jobs.iter().map(|job| (receipt_of(job), values(job, "together").parse().unwrap_or(100))));
-    let mut size = 0;
-    while size < buffer.len() && buffer[..=size].iter().all(|(_, limit)| size < *limit) {
-        size += 1;
-    }
-    let batch = &Vec::from_iter(buffer.drain(..size).map(|(receipt, _)| receipt));
+    let batch = &next_batch(shard, buffer);
     let action = match batch.len() {
         _ if succeeds(batch) => Done,
         1 => Silent,
@@ -136,6 +130,62 @@ fn run_batch(shard: &mut Shard, buffer: &mut Buffer, succeeds: impl FnOnce(&[Job
     };
     shard.run(xsettle(Xsettle { delay_ms: (action != Done).then_some(1), ..settling(action, batch) }));
     batch.len()
+}
+
+fn next_batch(shard: &mut Shard, buffer: &mut Buffer) -> Vec<JobReceipt> {
+    let jobs = shard.jobs(take("a", 100 - buffer.len() as u32));
+    buffer.extend(jobs.iter().map(|job| (receipt_of(job), values(job, "together").parse().unwrap_or(100))));
+    let mut size = 0;
+    while size < buffer.len() && buffer[..=size].iter().all(|(_, limit)| size < *limit) {
+        size += 1;
+    }
+    Vec::from_iter(buffer.drain(..size).map(|(receipt, _)| receipt))
+}
+
+/// Fails each job in batches of `sizes`, as during an outage. Returns once they are all due again.
+fn fail_all(shard: &mut Shard, count: u32, sizes: &[u32]) {
+    for &jobs in sizes {
+        let receipts = Vec::from_iter(shard.jobs(take("a", count)).iter().map(receipt_of));
+        shard.settle(if jobs == 1 { Fail } else { Together { is_silent: false, jobs } }, &receipts);
+    }
+}
+
+#[test]
+fn batches_grow_again_after_an_outage_that_has_split_them() {
+    for mut shard in queues(1000, 5) {
+        fail_all(&mut shard, 1000, &[100, 100, 100, 13, 2, 1]);
+        let (mut left, mut calls) = (1000, 0);
+        while left > 0 {
+            // Without a buffer, the worker sees the newest limit.
+            let mut jobs = shard.jobs(take("a", 1));
+            if let more @ 1.. = values(&jobs[0], "together").parse::<u32>().unwrap().min(100) - 1 {
+                jobs.extend(shard.jobs(take("a", more)));
+            }
+            let batch = Vec::from_iter(jobs.iter().map(receipt_of));
+            shard.settle(Done, &batch);
+            (left, calls) = (left - batch.len(), calls + 1);
+        }
+        assert!(calls <= 26, "{calls}");
+    }
+}
+
+#[test]
+fn a_bad_job_fails_only_one_batch_that_has_grown_again() {
+    const BAD: u64 = 150;
+    for mut shard in queues(400, 4) {
+        fail_all(&mut shard, 400, &[100, 100, 100, 13, 2]);
+        let (mut failed_sizes, mut buffer) = (Vec::new(), Buffer::new());
+        while let batch @ [_, ..] = &next_batch(&mut shard, &mut buffer)[..] {
+            let has_bad_job = batch.iter().any(|receipt| receipt.id.ms == BAD);
+            failed_sizes.extend(has_bad_job.then_some(batch.len()));
+            let failure =
+                if batch.len() == 1 { Fail } else { Together { is_silent: false, jobs: batch.len() as u32 } };
+            shard.settle(if has_bad_job { failure } else { Done }, batch);
+        }
+        assert!(failed_sizes[0] > 1 && failed_sizes[1..] == [1, 1, 1], "{failed_sizes:?}");
+        let left = (1..=400).filter(|n| !state_of(&shard, &format!("{n}-0")).starts_with("finished"));
+        assert_eq!(Vec::from_iter(left), [BAD]);
+    }
 }
 
 #[test]

@@ -68,6 +68,10 @@ pub(crate) struct Jobs {
     joint: BTreeMap<Receipt, Joint>,
     /// The jobs whose whole batch was postponed.
     postponed: BTreeSet<Id>,
+    /// The jobs whose limit the successes of others do not raise.
+    fixed: BTreeSet<Id>,
+    /// How many jobs with a plain limit have succeeded since one last failed.
+    successes: u64,
 }
 
 /// An attempt that is a joint retry.
@@ -88,6 +92,19 @@ impl Jobs {
 
     fn limit(&self, id: Id) -> u64 {
         self.limits.get(&id).copied().unwrap_or(10_000)
+    }
+
+    /// Whether the job has a limit, and is neither postponed nor in a joint retry.
+    fn has_plain_limit(&self, id: Id) -> bool {
+        self.limit(id) < 10_000 && !self.postponed.contains(&id) && !self.is_joint(id)
+    }
+
+    fn is_joint(&self, id: Id) -> bool {
+        self.live.keys().any(|receipt| receipt.0 == id && self.joint.contains_key(receipt))
+    }
+
+    fn may_widen(&self, id: Id) -> bool {
+        self.has_plain_limit(id) && !self.fixed.contains(&id)
     }
 
     /// How many suspects the current take may have if `id` is one of them.
@@ -141,6 +158,7 @@ impl Jobs {
         self.live.retain(|(id, _), _| pending.contains_key(id));
         self.errors.retain(|id, _| pending.contains_key(id));
         self.postponed.retain(|id| pending.contains_key(id));
+        self.fixed.retain(|id| pending.contains_key(id));
         self.limits.retain(|id, _| pending.contains_key(id));
         self.cancelled.retain(|id| pending.contains_key(id));
         self.payloads.retain(|id, _| pending.contains_key(id));
@@ -158,6 +176,7 @@ impl Jobs {
         let size = self.together.min(self.limit(id));
         if size > 1 && self.started_suspects.contains(&id) {
             self.postponed.remove(&id);
+            self.fixed.remove(&id);
             self.joint.insert(receipt, Joint { next_limit: size.div_ceil(8), has_expired: false });
         }
         self.live.insert(receipt, consumer);
@@ -213,21 +232,34 @@ impl Group {
             return;
         }
         let limit = self.jobs.limit(id);
+        let has_plain_limit = self.jobs.has_plain_limit(id) && !self.jobs.joint.contains_key(&receipt);
+        let was_widened = has_plain_limit
+            && !self.jobs.fixed.contains(&id)
+            && batch.is_some_and(|jobs| limit < jobs.into());
         let is_postponed_alone = action == "silent" && batch.is_none() && delay > Some(0);
         let was_postponed = (action == "fail" || is_postponed_alone) && self.jobs.postponed.remove(&id);
         if was_postponed && is_postponed_alone {
             self.jobs.limits.insert(id, 1);
+            self.jobs.fixed.insert(id);
+        }
+        if action == "fail" && (batch.is_some() || has_plain_limit) {
+            self.jobs.successes = 0;
         }
         match batch.map(u64::from) {
-            Some(_) if action == "silent" => _ = self.jobs.postponed.insert(id),
+            Some(_) if action == "silent" => {
+                self.jobs.postponed.insert(id);
+                self.jobs.fixed.remove(&id);
+            }
+            Some(_) if was_widened => _ = self.jobs.fixed.insert(id),
             Some(_) if limit == 10_000 => _ = self.jobs.limits.insert(id, 9999),
             Some(jobs) if limit == 9999 => _ = self.jobs.limits.insert(id, jobs),
             Some(jobs) => _ = self.jobs.limits.insert(id, limit.min(jobs).div_ceil(8)),
+            None if action == "fail" && has_plain_limit => _ = self.jobs.limits.insert(id, 1),
             None if action == "fail" => _ = self.jobs.limits.remove(&id),
             None => {}
         }
         let row = match (action, delay) {
-            ("fail", _) if batch.is_some() && (2..10_000).contains(&limit) => {
+            ("fail", _) if was_widened || batch.is_some() && (2..10_000).contains(&limit) => {
                 let backoff = self.policy.as_ref().filter(|_| delay.is_none()).map_or(0, |policy| {
                     policy.backoff[policy.backoff.len().min(row.deliveries.max(2) as usize - 1) - 1]
                 });
@@ -364,6 +396,14 @@ impl Model {
                 let parts = 2 << (now.wrapping_mul(0x9e37_79b9_7f4a_7c15).leading_zeros() / 2);
                 limit = limit.min((group.jobs.postponed.len() as u64).div_ceil(parts));
             }
+            if group.jobs.may_widen(id) {
+                let jobs = &group.jobs;
+                let is_limited = |id: &&Id| {
+                    jobs.limit(**id) < 10_000 || jobs.postponed.contains(id) || jobs.is_joint(**id)
+                };
+                limit =
+                    limit.max(jobs.successes.min(group.pending.keys().filter(is_limited).count() as u64 / 2));
+            }
             let is_limited = match group.jobs.suspects.contains(&(id, fence)) {
                 true => limit > 1 && group.jobs.joint.contains_key(&(id, fence)),
                 false => limit < 10_000 || is_postponed,
@@ -406,6 +446,11 @@ impl Model {
 
     fn settle_receipts(&mut self, name: Name, settle: &Settle) -> String {
         let is_batch = self.groups[name].is_batch(settle);
+        let jobs = &mut self.groups.get_mut(name).unwrap().jobs;
+        let succeeds = |receipt: &&Receipt| {
+            settle.action == "done" && jobs.live.contains_key(receipt) && jobs.has_plain_limit(receipt.0)
+        };
+        jobs.successes += settle.receipts.iter().filter(succeeds).count() as u64;
         let verdicts =
             list(settle.receipts.iter().map(|receipt| self.settle_receipt(name, settle, *receipt).into()));
         if is_batch {
