@@ -134,6 +134,7 @@ bugs! {
     FullRefusesDeadLetters, "full-refuses-dead-letters", "A full node leaves exhausted entries pending";
     NoQuotas, "no-quotas", "The leader logs no quotas, so the bookkeeping of groups grows without a bound";
     RecallWithoutKeys, "recall-without-keys", "Deferred entries return to the index without their ordering keys";
+    KeepSpentKeys, "keep-spent-keys", "Keys stay in the index for the whole window of KEYRATE, however short memory is";
     RepackDropsEntry, "repack-drops-entry", "Repacking loses the first live entry of a stream";
     VersionAfterExpiry, "version-after-expiry", "A script records the version that a key has after its fields or entries expired";
     PushOvertakesWrite, "push-overtakes-write", "On the plain port, a push does not wait for earlier writes to other shards";

@@ -130,6 +130,7 @@ impl Bug {
             | ServerBug::FullRefusesDeadLetters
             | ServerBug::NoQuotas
             | ServerBug::RecallWithoutKeys
+            | ServerBug::KeepSpentKeys
             | ServerBug::RepackDropsEntry => Scenario::BadDay,
             ServerBug::IgnoreFollowerMemory => Scenario::UnevenShards,
             ServerBug::PlanByCount => Scenario::FullMoves,
@@ -304,6 +305,7 @@ impl Bug {
             ServerBug::FullRefusesCommits
             | ServerBug::FullRefusesDeadLetters
             | ServerBug::RecallWithoutKeys
+            | ServerBug::KeepSpentKeys
             | ServerBug::RepackDropsEntry => &["full_queues_drain"],
             ServerBug::IgnoreFollowerMemory | ServerBug::PlanByCount => &["memory_is_bounded"],
             ServerBug::SealDropsEntry => &["idle_streams_fit", "adds_are_kept", "nothing_skipped"],

@@ -523,7 +523,7 @@ mod system {
     #[cfg(debug_assertions)]
     #[ignore = "system: run by `just test-system`"]
     fn deferral_and_repack_bugs_are_detected() {
-        for bug in ["recall-without-keys", "repack-drops-entry"] {
+        for bug in ["recall-without-keys", "keep-spent-keys", "repack-drops-entry"] {
             catches(bug);
         }
     }

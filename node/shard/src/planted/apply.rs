@@ -403,6 +403,7 @@ fn faulty_arguments(stamp: Stamp, mut command: DeliveryCommand) -> Option<Comman
         Deferral { step: DeferralStep::Recall { entries, .. }, .. } if planted(Bug::RecallWithoutKeys) => {
             entries.iter_mut().for_each(|(_, placed)| placed.key = None)
         }
+        Deferral { step: DeferralStep::HashUsage, epoch, .. } if planted(Bug::KeepSpentKeys) => *epoch += 1,
         ClockStepped { from_ms, to_ms } if planted(Bug::StepRefillsRate) => *from_ms = *to_ms,
         SweepSeries { occurrences: Some(occurrences), .. } if planted(Bug::RepeatOccurrence) => {
             occurrences.iter_mut().find(|one| one.due_ms.is_multiple_of(60_000))?.next_ms = Some(stamp.now_ms)

@@ -16,12 +16,14 @@ pub enum DeferralStep {
     Recall { from: EntryId, entries: Vec<(EntryId, Placement)>, depth: u64 },
     /// Defers the last queued entries of the whole index, and leaves at least `kept`. They go through admission again.
     Rewind { kept: u64 },
+    /// Stores the oldest deliveries within the window of KEYRATE without their keys. Needs format level 10.
+    HashUsage,
 }
 
 impl DeferralStep {
     pub(super) fn entries(&self) -> &[(EntryId, Placement)] {
         match self {
-            DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } => &[],
+            DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } | DeferralStep::HashUsage => &[],
             DeferralStep::Recall { entries, .. } => entries,
         }
     }

@@ -213,6 +213,7 @@ impl DeliveryCommand {
             Self::SetOptions { options, .. } => {
                 options.iter().map(PolicyOption::format).fold(Format::Level9, Format::max)
             }
+            Self::Deferral { step: DeferralStep::HashUsage, .. } => Format::Level10,
             Self::SetQuota { .. } | Self::Deferral { .. } => Format::Level9,
             Self::Records { command, .. } => command.format(),
         }

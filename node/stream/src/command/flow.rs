@@ -215,6 +215,8 @@ pub enum FlowTable {
     RankedQueued,
     RankedStarted,
     Grace,
+    /// Needs format level 10.
+    HashedUsage,
 }
 
 /// A part of a group's flow control, or a change to it, in a snapshot or fragment. Records appear in this
@@ -252,6 +254,7 @@ impl FlowRecord {
                 ..
             } => Format::Level8,
             FlowRecord::Deferred(_) => Format::Level9,
+            FlowRecord::Rows { table: FlowTable::HashedUsage, .. } => Format::Level10,
             _ => Format::Corrections,
         }
     }

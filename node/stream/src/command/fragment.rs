@@ -3,7 +3,9 @@
 //! Fragments are stored in logs and backups. The order of fields and variants is part of format level 3.
 
 use super::format::newest;
-use super::{FlowRecord, Format, JobRow, Key, PolicyState, RecordRow, Repeat, TimerRecord, UnackedScan};
+use super::{
+    FlowRecord, FlowTable, Format, JobRow, Key, PolicyState, RecordRow, Repeat, TimerRecord, UnackedScan,
+};
 use crate::containers::{Block, Run};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -418,7 +420,7 @@ impl Change {
         if let Change::Series(series) = self {
             series.iter_mut().filter_map(|(_, rule)| rule.as_mut()).for_each(Repeat::drop_unused_tracking);
         }
-        let Change::Jobs { rows, .. } = self else { return true };
+        let Change::Jobs { rows, .. } = self else { return !self.is_hashed_usage() };
         rows.retain(|row| !row.is_advisory());
         !rows.is_empty()
     }
@@ -427,9 +429,14 @@ impl Change {
     /// is left.
     #[doc(hidden)]
     pub fn drop_advisory_rows_of_level_10(&mut self) -> bool {
-        let Change::Jobs { rows, .. } = self else { return true };
+        let Change::Jobs { rows, .. } = self else { return !self.is_hashed_usage() };
         rows.retain(|row| !row.is_advisory() || row.format() < Format::Level10);
         !rows.is_empty()
+    }
+
+    /// The leader hashes usage unasked, so that must not stop the replication to an older standby.
+    fn is_hashed_usage(&self) -> bool {
+        matches!(self, Change::Flow { record: FlowRecord::Rows { table: FlowTable::HashedUsage, .. }, .. })
     }
 
     /// The block that it adds to either store of a stream.

@@ -157,6 +157,8 @@ pub enum Rule {
     /// A dead job pins its inputs, and the entry of a dropped job can still be cancelled and expire. Before, those inputs
     /// could shrink, and a rewind of the group could run the dropped job regardless.
     RecordsOutlastReruns,
+    /// The leader may have the window of KEYRATE stored by hashes. Before, each key in it stayed in the index.
+    HashedUsage,
 }
 
 impl Rule {
@@ -209,6 +211,7 @@ impl Rule {
             | Rule::QuotaAllowsRuns
             | Rule::DetailsOnDisk
             | Rule::RecordsOutlastReruns
+            | Rule::HashedUsage
             | Rule::UniqueSkipsExpired => Rules::Level10,
         }
     }

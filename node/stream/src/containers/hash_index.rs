@@ -99,7 +99,7 @@ pub(crate) struct HashIndex<N: Number = u64>(CowMap<u32, Arc<Table<N>>>);
 pub(crate) type HashDebris<N = u64> = Debris<u32, Arc<Table<N>>>;
 
 impl HashIndex {
-    /// The hash by which `bytes` are found. It is never persisted, and affects no outcome.
+    /// The hash by which `bytes` are found. Flow control stores it, so it must never change.
     pub(crate) fn hash(bytes: &[u8]) -> u32 {
         SipHasher13::new().hash(bytes) as u32
     }

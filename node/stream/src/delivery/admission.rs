@@ -168,11 +168,14 @@ impl Machine {
         let step = match allowance.deferral {
             Deferral::None => None,
             Deferral::Evict { depth } => Some(DeferralStep::Evict { depth }),
+            Deferral::HashUsage => Some(DeferralStep::HashUsage),
             Deferral::Recall { depth } => pace.recalls.next(flow, depth, may_admit),
         };
         let skips_rejected = group.has_filter() && !flow.has_unknown_keys();
         let entries = match step {
-            Some(DeferralStep::Evict { .. } | DeferralStep::Rewind { .. }) => Entries::new(),
+            Some(DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } | DeferralStep::HashUsage) => {
+                Entries::new()
+            }
             Some(DeferralStep::Recall { from, .. }) => {
                 let entries = read(&stream.entries, flow.recallable_from(from).take(ENTRIES_MAX), 0);
                 pace.recalls.stopped_at(flow.recallable_from(from).nth(entries.len()));

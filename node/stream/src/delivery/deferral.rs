@@ -56,12 +56,14 @@ impl Machine {
         step: &DeferralStep,
     ) -> Reply {
         let may_evict = self.rules.has(Rule::DeferredKeys);
+        let may_hash = self.rules.has(Rule::HashedUsage);
         let now_ms = unit.now_ms;
         let apply = |store: &EntryStore, flow: &mut Flow| match step {
             _ if flow.state.epoch != epoch || !flow.is_indexed() || flow.is_level7() => {}
             DeferralStep::Evict { depth } if may_evict => flow.evict(*depth),
             DeferralStep::Rewind { kept } if may_evict => flow.rewind(*kept),
-            DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } => {}
+            DeferralStep::HashUsage if may_hash => flow.hash_usage(),
+            DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } | DeferralStep::HashUsage => {}
             DeferralStep::Recall { from, entries, depth } => {
                 flow.recall(store, (*from, entries), *depth, now_ms)
             }

@@ -33,6 +33,7 @@ pub(crate) enum Deferral {
     None,
     Evict { depth: u64 },
     Recall { depth: u64 },
+    HashUsage,
 }
 
 impl IndexAllowance {
@@ -106,6 +107,14 @@ impl Budget {
         }
         let is_recall_due = flow.due_recalls(depth).next().is_some();
         let recalls = is_recall_due && (pool > 0 || flow.key_rate_bytes() < share);
+        let is_stalled = bytes == 0 && !recalls && !has_ready_keys;
+        let exact_bytes_max = if is_stalled { 0 } else { share / 4 };
+        if (is_behind || is_recall_due)
+            && free <= share / 8
+            && has_usage_to_hash(machine, flow, exact_bytes_max)
+        {
+            return Ok(IndexAllowance { deferral: Deferral::HashUsage, ..IndexAllowance::of_bytes(0) });
+        }
         if bytes == 0 && !recalls {
             return Err(match (is_behind || is_recall_due, has_ready_keys) {
                 (false, _) => IndexShortage::Deferred,
@@ -121,7 +130,13 @@ impl Budget {
     /// round of admission may add, so that the two do not undo each other.
     pub(super) fn shrinking_step(&self, machine: &Machine, flow: &Flow) -> Option<DeferralStep> {
         let share = self.index_share();
-        if flow.look_ahead_bytes() <= share || flow.is_level7() || self.free_bytes(machine) > 0 {
+        if flow.is_level7() || self.free_bytes(machine) > 0 {
+            return None;
+        }
+        if has_usage_to_hash(machine, flow, share) {
+            return Some(DeferralStep::HashUsage);
+        }
+        if flow.look_ahead_bytes() <= share {
             return None;
         }
         let depth = depth_within(share, flow);
@@ -141,6 +156,11 @@ impl Budget {
     fn per_round(&self, bytes: u64) -> u64 {
         whole_entries(bytes / 2 / self.concurrent_groups.max(1))
     }
+}
+
+/// Whether the window of KEYRATE, with the keys that it keeps in the index, may take more than `bytes_max`.
+fn has_usage_to_hash(machine: &Machine, flow: &Flow, bytes_max: u64) -> bool {
+    flow.hashable_bytes() > bytes_max && machine.rules().has(Rule::HashedUsage) && !flow.is_level7()
 }
 
 /// The number of queued entries that each lane keeps, if the index may take `bytes`.

@@ -46,14 +46,14 @@ frozen! {
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
         SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index Replay
         SetOptions SetQuota Deferral Records;
-    DeferralStep: Evict Recall Rewind;
+    DeferralStep: Evict Recall Rewind HashUsage;
     DeferredRecord: Ids Bookmarks UnplacedFrom;
     Rules: Original Corrected Level8 Level9 Level10;
     DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry SeriesByToken Records;
     Repeat: Every Cron Tracked;
     Cadence: Every Cron;
     FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes Deferred;
-    FlowTable: Queued Started GroupUsage KeyUsage RankedQueued RankedStarted Grace;
+    FlowTable: Queued Started GroupUsage KeyUsage RankedQueued RankedStarted Grace HashedUsage;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;

@@ -16,6 +16,9 @@ use crate::{
 
 /// Room for the data of one other queue.
 const OTHER_QUEUE_BYTES: u64 = 32 * KIB;
+/// The keys of so many jobs do not fit in the pool of this reserve, but the hashes of their deliveries do.
+const KEY_RATE_JOBS: u64 = 300;
+const KEY_RATE_RESERVE_BYTES: u64 = 240 * KIB;
 
 pub(super) fn add(plan: &mut Plan, rng: &mut StdRng) {
     let other_queues = [plan.crowd.queues, plan.crowd.keyed_workers, plan.crowd.guarded_workers];
@@ -35,6 +38,11 @@ pub(super) fn add(plan: &mut Plan, rng: &mut StdRng) {
     // With smaller blocks, their index alone would fill the memory.
     plan.set("stream-node-max-entries", rng.random_range(12..=24));
     plan.set("snapshot-log-bytes", pick(rng, &[32 * KIB, 128 * KIB]));
+    let has_many_keys = day.keys > day.backlog && day.backlog >= KEY_RATE_JOBS;
+    if other_bytes == 0 && has_many_keys && day.shortage == Shortage::Memory && rng.random_bool(0.6) {
+        plan.crowd.bad_day = Some(BadDay { has_key_rate: true, backlog: KEY_RATE_JOBS, ..day });
+        plan.limits = Some(Limits { maxmemory, reserve_bytes: KEY_RATE_RESERVE_BYTES, disk_bytes });
+    }
 }
 
 /// Spreads the jobs of the stuck key over all blocks. There are just enough of them for an eviction, and the jobs between
@@ -72,6 +80,7 @@ fn day(rng: &mut StdRng) -> BadDay {
         keys,
         stuck_jobs: if keys > 0 && rng.random_bool(0.5) { rng.random_range(20..60) } else { 0 },
         stuck_every: 0,
+        has_key_rate: false,
         payload_bytes: *pick(rng, &[8, 100, 400]),
         error_bytes: *pick(rng, &[0, 300, 1000]),
         deliveries_max,

@@ -41,6 +41,7 @@ impl<'a> Manager<'a> {
         if day.keys > 0 {
             options += " KEYFIELD customer PRIORITYFIELD priority ONDEAD ";
             options += if day.pauses_on_dead { "PAUSE" } else { "RELEASE" };
+            options += if day.has_key_rate { " KEYRATE 10000 3600000" } else { "" };
         }
         create_queue(me, key, &options).await;
         if day.has_stuck_key() {

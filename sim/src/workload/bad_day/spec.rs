@@ -34,6 +34,9 @@ pub(crate) struct BadDay {
     /// of its jobs are repacked.
     #[serde(default)]
     pub(crate) stuck_every: u64,
+    /// The group has a `KEYRATE` that no key reaches, with a window that outlasts the run.
+    #[serde(default)]
+    pub(crate) has_key_rate: bool,
     pub(crate) payload_bytes: usize,
     /// The length of a traceback, or 0 for none.
     pub(crate) error_bytes: usize,

@@ -1,4 +1,4 @@
-//! Quotas, deferred entries and repacked blocks survive the carriers.
+//! Quotas, deferred entries, hashed usage and repacked blocks survive the carriers.
 //!
 //! They are not in `state.txt`, because a leader with enough memory removes quotas and recalls deferred entries by itself.
 
@@ -32,6 +32,11 @@ async fn short_node() -> TestCluster {
         let flow = format!("XINFO FLOW {TAG}{queue} g");
         wait_until("entries are deferred", async || ask(connection, &flow).await.contains("deferred")).await;
     }
+    let flow = format!("XINFO FLOW {TAG}spent g");
+    wait_until("usage is hashed", async || {
+        field(&ask_value(connection, &flow).await, "keys").is_some_and(|keys| show(keys) == "0")
+    })
+    .await;
     wait_until("the stream is repacked", async || is_repacked(&cluster).await).await;
     cluster
 }
@@ -65,6 +70,11 @@ async fn check_behavior(cluster: &Cluster, carrier: &str) {
     let expected = format!("[{}]", Vec::from_iter(kept).join(", "));
     assert_eq!(ask(connection, &format!("XRANGE {TAG}sparse - +")).await, expected, "{carrier}");
     assert!(is_repacked(cluster).await, "{carrier}");
+    write(connection, &format!("XADD {TAG}spent 1000-1 k 7")).await;
+    write(connection, &format!("XADD {TAG}spent 1001-1 k new")).await;
+    let read = format!("XREADGROUP GROUP g cy BLOCK 0 NOACK STREAMS {TAG}spent >");
+    let delivered = ask(connection, &read).await;
+    assert!(delivered.contains("1001-1") && !delivered.contains("1000-1"), "{carrier}: {delivered}");
     for queue in QUEUES {
         let (read, mut ids) = (format!("XREADGROUP GROUP g cy NOACK STREAMS {TAG}{queue} >"), Vec::new());
         wait_until("all jobs are delivered", async || {

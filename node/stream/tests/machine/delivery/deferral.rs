@@ -225,6 +225,7 @@ impl Run {
                             *step = DeferralStep::Rewind { kept: random.below(150) }
                         }
                         DeferralStep::Recall { entries, .. } => entries.truncate(random.below(200) as usize),
+                        DeferralStep::HashUsage => {}
                     }
                 }
                 node.shard.run(late);
@@ -368,7 +369,7 @@ fn an_idle_index_gives_back_its_memory_when_the_node_fills_up() {
 }
 
 #[test]
-fn more_throttled_keys_than_fit_in_memory_are_reported_and_drain_window_by_window() {
+fn at_level_9_more_throttled_keys_than_fit_are_reported_and_drain_window_by_window() {
     let rate = Some(Rate { count: 1, window_ms: 60_000 });
     let mut node = FullNode::new(Rules::Level9, ack_wait(60_000), keyed(1, rate));
     (1..=1000).for_each(|n| node.shard.append("s", n..=n, &format!("k {n}")));
@@ -382,6 +383,61 @@ fn more_throttled_keys_than_fit_in_memory_are_reported_and_drain_window_by_windo
         assert!(drained > 0, "{left} jobs never start");
         left -= drained;
     }
+}
+
+#[test]
+fn keys_within_the_window_of_keyrate_leave_the_index_and_stay_limited() {
+    let rate = Some(Rate { count: 2, window_ms: 3_600_000 });
+    let mut node = FullNode::new(Rules::Level10, ack_wait(60_000), keyed(1, rate));
+    // The share holds fewer than 200 keys.
+    let add_and_drain = |node: &mut FullNode, first: u64, keys: u64| {
+        (0..keys).for_each(|n| node.shard.append("s", first + n..=first + n, &format!("k {n}")));
+        node.drain()
+    };
+    assert_eq!(add_and_drain(&mut node, 1, 4000), 4000);
+    assert_eq!(add_and_drain(&mut node, 5000, 20), 20);
+    node.shard.machine = through_a_snapshot(&node.shard.machine, 4096);
+    assert_eq!(add_and_drain(&mut node, 6000, 30), 10);
+    assert_eq!(node.shard.counters("g")("queued"), 20);
+    assert!(node.index_bytes_max <= SHARE_BYTES + SHARE_BYTES / 8, "{}", node.index_bytes_max);
+
+    node.shard.wait_ms(3_600_000);
+    assert_eq!(node.drain(), 0);
+    node.shard.wait_ms(3_600_000 / 16 + 1);
+    node.shard.run(sweep(key("s"), u32::MAX));
+    assert_eq!(node.drain(), 20);
+}
+
+#[test]
+fn an_idle_window_of_keyrate_gives_back_its_keys_when_the_node_fills_up() {
+    let rate = Some(Rate { count: 5, window_ms: 3_600_000 });
+    let mut node = FullNode::new(Rules::Level10, ack_wait(60_000), keyed(1, rate));
+    node.shard.run(set_quota("g", None));
+    (1..=3000).for_each(|n| node.shard.append("s", n..=n, &format!("k {n}")));
+    assert_eq!((node.drain(), node.shard.counters("g")("keys")), (3000, 3000));
+    let commands = node.shard.machine.review_quotas(Some(&BUDGET), &Default::default()).commands;
+    commands.into_iter().for_each(|command| _ = node.shard.run(command));
+    assert_eq!(node.shard.counters("g")("keys"), 0);
+    assert!(node.shard.machine.flow_bytes() <= SHARE_BYTES);
+}
+
+#[test]
+fn keys_with_the_same_hash_share_their_hashed_deliveries() {
+    // Hashed usage is stored, so these names must collide in every release.
+    let (first, second) = ("k 80600", "k 109355");
+    let rate = Some(Rate { count: 1, window_ms: 1600 });
+    let mut shard = Shard::with_options(Rules::Level10, ack_wait(60_000), keyed(1, rate), priorities(10));
+    shard.append("s", 1..=1, first);
+    let job = shard.take(1).remove(0);
+    shard.ack(&job);
+    let (epoch, step) = (shard.index_epoch(), DeferralStep::HashUsage);
+    shard.run(command(DeliveryCommand::Deferral { key: key("s"), group: key("g"), epoch, step }));
+    for (n, fields) in (2..).zip([first, second, "k other"]) {
+        shard.append("s", n..=n, fields);
+    }
+    assert_eq!(Vec::from_iter(shard.take(3).into_iter().map(|job| job.fields)), ["k other"]);
+    shard.wait_ms(1701);
+    assert_eq!(shard.take(3).len(), 2);
 }
 
 #[test]

@@ -14,6 +14,8 @@ use weir_types::EntryId;
 /// Upper bounds on the memory of an entry's rows in an index, and of an ordering key without its name.
 pub(crate) const ROW_BYTES: u64 = 16;
 pub(crate) const KEY_BYTES: u64 = 160;
+/// The memory of a row of hashed usage.
+pub(super) const HASHED_ROW_BYTES: u64 = 6;
 
 pub(super) fn level_of<K>(placed: &Placement<K>) -> Level {
     Level::of_priority(placed.priority).unwrap_or(Level::DEFAULT)
@@ -62,7 +64,13 @@ impl Flow {
 
     /// The memory of the deliveries within the window of KEYRATE.
     pub(crate) fn key_rate_bytes(&self) -> u64 {
-        self.key_usage.len() * ROW_BYTES
+        self.key_usage.len() * ROW_BYTES + self.hashed_usage.len() * HASHED_ROW_BYTES
+    }
+
+    /// The most memory that [`Flow::hash_usage`] can free.
+    pub(crate) fn hashable_bytes(&self) -> u64 {
+        let (rows, keys) = (self.key_usage.len(), self.keys.len() as u64);
+        rows * ROW_BYTES + rows.min(keys) * (KEY_BYTES + self.key_bytes / keys.max(1))
     }
 
     /// The number of keys in the index, or that of its bookmarks if it is higher.

@@ -161,7 +161,7 @@ impl Flow {
         let key = self
             .keys
             .get_mut(tag.key)
-            .filter(|key| tag.stage == Stage::InFlight && !key.has_restrictions())?;
+            .filter(|key| tag.stage == Stage::InFlight && !key.has_restrictions() && key.hashed == 0)?;
         let counts = key.counts();
         let (queued, total) = (counts.of(Stage::Queued), counts.total());
         let is_inline = key.in_flight.0.get() == Some(id);

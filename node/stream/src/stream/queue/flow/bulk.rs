@@ -43,7 +43,8 @@ impl FlowDebris {
 impl Flow {
     pub(crate) fn into_debris(self) -> FlowDebris {
         let bytes = self.memory_bytes();
-        let tables = [self.queued, self.started, self.group_usage, self.key_usage, self.grace];
+        let tables =
+            [self.queued, self.started, self.group_usage, self.key_usage, self.hashed_usage, self.grace];
         let (parked, places) = self.parked.into_debris();
         let sets =
             tables.into_iter().chain([self.by_tag, self.ordinary, places]).chain(self.summary.into_sets());
@@ -131,6 +132,7 @@ impl Flow {
             scheduler: self.scheduler.clone(),
             group_usage: self.group_usage.clone(),
             key_usage: self.key_usage.clone(),
+            hashed_usage: self.hashed_usage.clone(),
             grace: self.grace.clone(),
             deferred: self.deferred.clone(),
             used: self.used,
@@ -145,6 +147,7 @@ impl Flow {
                 old.lanes.iter().map(|lane| Lane { passed: lane.passed, ..Lane::new(lane.level, lane.turn) });
             flow.insert_key(number, KeyState::new(old.name.get(), old.hash, Vec::from_iter(lanes).into()));
             flow.update_key(number, |key| (key.paused_until_ms, key.used) = (old.paused_until_ms, old.used));
+            flow.load_hashed_usage(number);
         }
         for (id, tag) in entries {
             flow.set_tag(id, tag, true);
@@ -165,7 +168,7 @@ impl Flow {
         let reranks = self.ranking() != old.ranking();
         self.revise_keys(&old, |_, key| {
             // A key with one lane that has started nothing is ready under any limits.
-            let is_affected = reranks || key.used > 0 || key.lanes.len() > 1 || key.counts().pending() > 0;
+            let is_affected = reranks || key.usage() > 0 || key.lanes.len() > 1 || key.counts().pending() > 0;
             if is_affected { Revision::Replace(key.clone()) } else { Revision::Keep }
         });
         Some(old.into_debris())
@@ -189,7 +192,7 @@ impl Flow {
                     summary.update(number, &standing(old, number, key), &standing(self, number, new));
                 }
                 Revision::Remove => {
-                    summary.remove_waiting_key(number, key);
+                    summary.remove_waiting_key(&old.gate_of(number, key));
                     removed.push(number);
                     key_bytes -= key.heap_bytes();
                 }

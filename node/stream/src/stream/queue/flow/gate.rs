@@ -47,7 +47,7 @@ impl<'a> Gate<'a> {
     }
 
     pub(super) fn is_throttled(&self) -> bool {
-        (1..=self.key.used.into()).contains(&self.limits.key_rate.count)
+        (1..=self.key.usage()).contains(&self.limits.key_rate.count)
     }
 
     pub(super) fn is_paused(&self) -> bool {

@@ -111,8 +111,10 @@ pub(super) struct KeyState {
     /// The [`super::name::hash`] of the name.
     pub(super) hash: u32,
     pub(super) paused_until_ms: u64,
-    /// The number of the key's deliveries within the window of KEYRATE.
+    /// The number of the key's deliveries in [`super::Flow::key_usage`].
     pub(super) used: u32,
+    /// The number of deliveries with its hash in [`super::Flow::hashed_usage`]. They do not keep the key in the index.
+    pub(super) hashed: u32,
     pub(super) lanes: Lanes,
     /// An entry in flight that is not in the table, and its level.
     pub(super) in_flight: (ShortId, Level),
@@ -122,7 +124,7 @@ impl KeyState {
     /// `hash` must be the hash of `name`.
     pub(super) fn new(name: Option<&[u8]>, hash: u32, lanes: Lanes) -> KeyState {
         let in_flight = (ShortId::NONE, Level::DEFAULT);
-        KeyState { name: Name::new(name), hash, paused_until_ms: 0, used: 0, lanes, in_flight }
+        KeyState { name: Name::new(name), hash, paused_until_ms: 0, used: 0, hashed: 0, lanes, in_flight }
     }
 
     /// Adds an entry with `tag`. A new lane starts at `turn`.
@@ -210,6 +212,11 @@ impl KeyState {
 
     pub(super) fn is_paused(&self) -> bool {
         self.paused_until_ms > 0 || self.lanes.iter().any(|lane| lane.count(Stage::Dead) > 0)
+    }
+
+    /// The number of deliveries that count toward the key's KEYRATE.
+    pub(super) fn usage(&self) -> u64 {
+        u64::from(self.used) + u64::from(self.hashed)
     }
 
     /// Whether the key must be kept even if it has no entries.

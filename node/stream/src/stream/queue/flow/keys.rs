@@ -45,6 +45,7 @@ impl Flow {
         self.find_hashed_key(name, hash).unwrap_or_else(|| {
             let (number, key) = self.new_key(name, hash, level, now_ms);
             self.insert_key(number, key);
+            self.load_hashed_usage(number);
             number
         })
     }
@@ -61,7 +62,7 @@ impl Flow {
         if let Some(key) = self.find_hashed_key(name, hash) {
             return self.queue_behind(id, Tag { key, level, stage });
         }
-        // A new key is ready under any limits.
+        // Without its hashed usage, a new key is ready under any limits.
         let (number, mut key) = self.new_key(name, hash, level, now_ms);
         let tag = Tag { key: number, level, stage };
         self.queued.insert(tag.row_by_id(id));
@@ -70,6 +71,7 @@ impl Flow {
         key.lanes[0].next = Some(stage);
         self.summary.add_ready_key(number, &key.lanes[0], self.ranking());
         self.insert_key(number, key);
+        self.load_hashed_usage(number);
     }
 
     /// Queues an entry that is not tracked under an existing key.
@@ -96,6 +98,9 @@ impl Flow {
 
     pub(super) fn remove_key(&mut self, number: u64) {
         if let Some(key) = self.keys.remove(number) {
+            if key.hashed > 0 && self.gate_of(number, &key).is_throttled() {
+                self.summary.totals.throttled -= 1;
+            }
             self.by_name.remove(key.hash, number);
             self.key_bytes -= key.heap_bytes();
         }

@@ -12,6 +12,7 @@
 //! | `turns` | chooses the next entry |
 //! | `followers` | chooses the further entries of runs |
 //! | `rates` | everything that depends on time |
+//! | `hashed_usage` | keeps the window of KEYRATE without its keys while memory is short |
 //! | `batch` | starts and finishes the entries of one command, with shortcuts for the common cases |
 //! | `bulk` | changes to a large part of the index |
 //! | `records`, `paging`, `report`, `ready` | serialization and statistics |
@@ -31,6 +32,7 @@ mod eviction;
 mod followers;
 mod gate;
 mod group;
+mod hashed_usage;
 mod key;
 mod keys;
 mod level7;
@@ -81,6 +83,8 @@ pub(crate) struct Flow {
     group_usage: TupleSet,
     /// The deliveries within the window of KEYRATE, as (time, key, count).
     key_usage: TupleSet,
+    /// Further such deliveries, as (rounded time, hash of the key's name, count).
+    hashed_usage: TupleSet,
     /// The ID of each parked retry that timed out, and the time until which the consumer that had it does not get it.
     grace: TupleSet,
     deferred: Deferred,
@@ -150,6 +154,7 @@ impl Flow {
         let keys = self.keys.len() as u64 * KEY + self.key_bytes;
         let deferred = self.deferred.ids.memory_bytes() + self.deferred.bookmark_bytes;
         let tables = self.tracked() * entry + keys + rows * ROW + deferred + self.parked.tagged() * PARKED;
+        let tables = tables + self.hashed_usage.len() * admission::HASHED_ROW_BYTES;
         (size_of::<Flow>() + self.selection().bytes()) as u64 + tables
     }
 }

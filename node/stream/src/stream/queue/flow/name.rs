@@ -50,7 +50,7 @@ impl Name {
     }
 }
 
-/// The hash by which a name is found.
+/// The hash by which a name is found. From format level 10, it is stored in the rows of hashed usage.
 pub(super) fn hash(name: Option<&[u8]>) -> u32 {
     name.map_or(0, HashIndex::hash)
 }

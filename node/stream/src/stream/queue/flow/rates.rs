@@ -16,12 +16,12 @@ pub(super) const TURNS_PER_MS: u64 = 1024;
 /// many.
 const FORGET_AFTER_MS: u64 = 250;
 
-fn record(usage: &mut TupleSet, at_ms: u64, key: u64) {
+pub(super) fn record(usage: &mut TupleSet, at_ms: u64, key: u64, count: u64) {
     let before = usage.get(at_ms, key).inspect(|count| _ = usage.remove([at_ms, key, *count]));
-    usage.insert([at_ms, key, before.unwrap_or(0).wrapping_add(1)]);
+    usage.insert([at_ms, key, before.unwrap_or(0).wrapping_add(count)]);
 }
 
-/// Undoes one [`record`]. Returns `false` if the delivery has left the window.
+/// Removes one delivery. Returns `false` if it has left the window, or was hashed.
 fn erase(usage: &mut TupleSet, at_ms: u64, key: u64) -> bool {
     let Some(count) = usage.get(at_ms, key) else { return false };
     usage.remove([at_ms, key, count]);
@@ -69,13 +69,13 @@ impl Flow {
     pub(super) fn spend(&mut self, key: u64, now_ms: u64, rules: Rules) -> Turn {
         let (limits, at_ms) = (&self.state.limits, now_ms.saturating_sub(self.state.stepped_ms));
         if limits.rate.count > 0 {
-            record(&mut self.group_usage, at_ms, 0);
+            record(&mut self.group_usage, at_ms, 0, 1);
             self.used = self.used.wrapping_add(1);
         }
         let is_limited =
             limits.key_rate.count > 0 && self.keys.get(key).is_some_and(|key| key.name.is_some());
         if is_limited {
-            record(&mut self.key_usage, at_ms, key);
+            record(&mut self.key_usage, at_ms, key, 1);
         }
         self.state.turn = self.state.turn.saturating_add(1);
         if rules.has(Rule::BusyLanesKeepTurns) {
@@ -108,12 +108,14 @@ impl Flow {
 
     fn next_change_ms(&self, slack_ms: u64) -> Option<u64> {
         let late = |is_used_up: bool| move |ms: u64| ms.saturating_add(if is_used_up { 0 } else { slack_ms });
+        // With hashed usage, an append can add a throttled key, and it does not update the time of the next sweep.
+        let may_throttle = self.summary.totals.throttled > 0 || self.hashed_usage.len() > 0;
         let times = [
             Some(self.state.paused_until_ms).filter(|ms| *ms > 0),
             self.summary.pauses.first().map(|row| row[0]),
             self.expiry_ms(&self.group_usage, self.state.limits.rate).map(late(self.rate_left() == 0)),
-            self.expiry_ms(&self.key_usage, self.state.limits.key_rate)
-                .map(late(self.summary.totals.throttled > 0)),
+            self.expiry_ms(&self.key_usage, self.state.limits.key_rate).map(late(may_throttle)),
+            self.expiry_ms(&self.hashed_usage, self.state.limits.key_rate),
         ];
         times.into_iter().flatten().min().filter(|ms| *ms < u64::MAX)
     }
@@ -140,6 +142,7 @@ impl Flow {
             };
             let of_group = expired(&self.group_usage, self.state.limits.rate);
             let of_key = expired(&self.key_usage, self.state.limits.key_rate);
+            let of_hash = expired(&self.hashed_usage, self.state.limits.key_rate);
             let pause = self.summary.pauses.first().filter(|row| row[0] <= now_ms);
             if let Some(row @ [.., count]) = of_group {
                 self.group_usage.remove(row);
@@ -149,16 +152,20 @@ impl Flow {
                 self.key_usage.remove(row);
                 self.change_key(key, |key| key.used = key.used.wrapping_sub(count as u32));
             }
+            if let Some(row @ [_, hash, count]) = of_hash {
+                self.hashed_usage.remove(row);
+                self.count_hashed(hash, count.wrapping_neg());
+            }
             match pause {
                 Some([_, key, _]) => self.change_key(key, |key| key.paused_until_ms = 0),
-                None if of_group.or(of_key).is_none() => return,
+                None if of_group.or(of_key).or(of_hash).is_none() => return,
                 None => {}
             }
         }
     }
 
     pub(crate) fn has_usage(&self) -> bool {
-        self.group_usage.len() + self.key_usage.len() > 0
+        self.group_usage.len() + self.key_usage.len() + self.hashed_usage.len() > 0
     }
 
     /// Shifts the rate windows over a forward step of the clock, so that the step does not count as elapsed time.

@@ -48,7 +48,7 @@ impl Flow {
         match limits.key_rate.count {
             _ if !gate.key.name.is_some() => u64::MAX,
             0 => running,
-            count => running.min(count.saturating_sub(gate.key.used.into())),
+            count => running.min(count.saturating_sub(gate.key.usage())),
         }
     }
 

@@ -13,12 +13,13 @@ use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::iter::{from_fn, once};
 
-const TABLES: [FlowTable; 5] = [
+const TABLES: [FlowTable; 6] = [
     FlowTable::RankedQueued,
     FlowTable::RankedStarted,
     FlowTable::GroupUsage,
     FlowTable::KeyUsage,
     FlowTable::Grace,
+    FlowTable::HashedUsage,
 ];
 const TABLES_OF_LEVEL_7: [FlowTable; 4] =
     [FlowTable::Queued, FlowTable::Started, FlowTable::GroupUsage, FlowTable::KeyUsage];
@@ -123,7 +124,9 @@ impl Group {
                 )
             }
             FlowPosition::Rows { table: index, from } => {
-                let Some(&table) = flow.tables().get(index) else {
+                // Older format levels cannot read a record of hashed usage, even an empty one.
+                let is_stored = |table: &&_| **table != FlowTable::HashedUsage || flow.hashed_usage.len() > 0;
+                let Some(&table) = flow.tables().get(index).filter(is_stored) else {
                     return self.flow_record(FlowPosition::Deferred(DeferredPosition::Start));
                 };
                 let mut rows = flow.table(table).iter_from(from);
@@ -198,6 +201,7 @@ impl Flow {
             FlowTable::GroupUsage => &self.group_usage,
             FlowTable::KeyUsage => &self.key_usage,
             FlowTable::Grace => &self.grace,
+            FlowTable::HashedUsage => &self.hashed_usage,
         }
     }
 
@@ -236,6 +240,7 @@ impl Flow {
             }
         }
         self.update_key(number, |key| *key = KeyState { paused_until_ms: record.paused_until_ms, ..new });
+        self.load_hashed_usage(number);
         Some(())
     }
 
@@ -256,6 +261,10 @@ impl Flow {
                 self.update_key(row[1], |key| key.used = key.used.wrapping_add(more as u32));
             }
             FlowTable::Grace => self.grace.set(row, present).then_some(())?,
+            FlowTable::HashedUsage => {
+                (row[1] <= u32::MAX.into() && self.hashed_usage.set(row, present)).then_some(())?;
+                self.count_hashed(row[1], more);
+            }
         }
         Some(())
     }

@@ -325,10 +325,11 @@ impl Default for SummaryRevision {
 
 impl SummaryRevision {
     /// Records the removal of an open key whose entries were all queued.
-    pub(super) fn remove_waiting_key(&mut self, number: u64, key: &KeyState) {
-        let was_ready = key.lanes.iter().any(|lane| lane.next.is_some());
+    pub(super) fn remove_waiting_key(&mut self, gate: &Gate<'_>) {
+        let was_ready = gate.key.lanes.iter().any(|lane| lane.next.is_some());
         self.totals.ready = self.totals.ready.wrapping_sub(was_ready.into());
-        self.moved.push(number);
+        self.totals.throttled = self.totals.throttled.wrapping_sub(gate.is_throttled().into());
+        self.moved.push(gate.number);
     }
 
     /// Records the change of a key. Changes and removals must be recorded in ascending order of their keys.

@@ -102,7 +102,12 @@ impl Flow {
         same_rows("the places of parked retries", self.parked.places(), rebuilt.parked.places())?;
         same_rows("the index of pauses", self.summary.pauses.iter(), rebuilt.summary.pauses.iter())?;
         let derived = |(number, key): (u64, &KeyState)| {
-            (number, key.used, Vec::from_iter(key.lanes.iter().map(|lane| (lane.counts, lane.next))))
+            (
+                number,
+                key.used,
+                key.hashed,
+                Vec::from_iter(key.lanes.iter().map(|lane| (lane.counts, lane.next))),
+            )
         };
         same_rows("an ordering key", self.keys.iter().map(derived), rebuilt.keys.iter().map(derived))?;
         for level in Level::ALL {

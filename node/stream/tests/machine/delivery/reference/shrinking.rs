@@ -1,4 +1,4 @@
-//! Adds the steps by which a leader frees memory and disk space: evictions, rewinds, repacks and seals.
+//! Adds the steps by which a leader frees memory and disk space: evictions, rewinds, hashed usage, repacks and seals.
 
 use super::model::{Step, fields};
 use super::{Random, Run, STEPS_PER_RUN, command, for_each_seed, keeps_backlog, same, with_backlog};
@@ -47,8 +47,12 @@ impl Run {
 }
 
 /// Works on a backlog with long lanes, and calls `between` after some of the steps.
-fn run_with(seed: u64, mut between: impl FnMut(&mut Run, &mut Random) -> Result<(), String>) {
-    let (mut run, mut random) = (Run::new(Rules::Level9, 4), Random(seed));
+fn run_with(seed: u64, between: impl FnMut(&mut Run, &mut Random) -> Result<(), String>) {
+    run_at(Rules::Level9, seed, between);
+}
+
+fn run_at(rules: Rules, seed: u64, mut between: impl FnMut(&mut Run, &mut Random) -> Result<(), String>) {
+    let (mut run, mut random) = (Run::new(rules, 4), Random(seed));
     // Without a limit on its bytes, a block can hold a large entry among small ones.
     let settings = Settings { stream_node_max_entries: 4, stream_node_max_bytes: 0 };
     run.shard.run(Command::Configure(settings));
@@ -92,6 +96,24 @@ fn a_backlog_that_is_evicted_and_rewound_agrees_with_the_reference_model() {
         })
     });
     assert!(evicted.get() > 0 && rewound.get() > 0, "{evicted:?} evicted, {rewound:?} rewound");
+}
+
+#[test]
+fn hashed_usage_agrees_with_the_reference_model() {
+    let hashed = Cell::new(0);
+    for_each_seed(|seed| {
+        run_at(Rules::Level10, seed, |run, random| {
+            if !run.model.groups["g"].flow.is_indexed() {
+                return Ok(());
+            }
+            let (epoch, step) = (run.shard.index_epoch(), DeferralStep::HashUsage);
+            run.shard.run(command(DeliveryCommand::Deferral { key: key("s"), group: key("g"), epoch, step }));
+            hashed.set(hashed.get() + run.model.groups.get_mut("g").unwrap().flow.hash_usage());
+            run.carry(random.below(2) == 0)?;
+            run.step(&Step::Wait(0))
+        })
+    });
+    assert!(hashed.get() > 0);
 }
 
 #[test]

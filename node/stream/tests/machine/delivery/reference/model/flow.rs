@@ -102,6 +102,8 @@ pub(crate) struct Flow {
     pub(super) filtered: u64,
     pub(super) paused_until: u64,
     pub(super) deliveries: Vec<u64>,
+    /// The deliveries that count for KEYRATE without keeping their keys, at their rounded times.
+    hashed: Vec<(Key, u64)>,
     /// The turn of the last delivery.
     pub(super) turn: Turn,
     events: u64,
@@ -142,7 +144,18 @@ impl Flow {
     }
 
     pub(super) fn is_throttled(&self, key: &Key) -> bool {
-        (1..=self.keys[key].deliveries.len()).contains(&self.limits.key_rate.0)
+        let hashed = self.hashed.iter().filter(|(other, _)| other == key).count();
+        (1..=self.keys[key].deliveries.len() + hashed).contains(&self.limits.key_rate.0)
+    }
+
+    /// Returns the number of deliveries that it has hashed.
+    pub(crate) fn hash_usage(&mut self) -> usize {
+        let (before, slice) = (self.hashed.len(), self.limits.key_rate.1.div_ceil(16).max(1));
+        for (key, state) in &mut self.keys {
+            self.hashed
+                .extend(state.deliveries.drain(..).map(|at| (key.clone(), at.next_multiple_of(slice))));
+        }
+        self.hashed.len() - before
     }
 
     /// How many entries of the key may be pending.
@@ -223,6 +236,8 @@ impl Flow {
             *until = if *until > now { *until } else { 0 };
             deliveries.retain(|at| count > 0 && at + window >= now);
         }
+        let (count, window) = self.limits.key_rate;
+        self.hashed.retain(|(_, at)| count > 0 && at + window >= now);
     }
 
     /// Time that passes in a step of the clock does not count for the rates.
@@ -231,6 +246,7 @@ impl Flow {
             .values_mut()
             .flat_map(|key| &mut key.deliveries)
             .chain(&mut self.deliveries)
+            .chain(self.hashed.iter_mut().map(|(_, at)| at))
             .for_each(|at| *at += ms);
     }
 }
@@ -248,6 +264,7 @@ impl Group {
         let is_indexed = limits.field.is_some() || selection.is_active();
         if limits.field != self.flow.limits.field || is_indexed != self.flow.is_indexed() {
             (self.flow.key_of, self.flow.keys, self.flow.dead, self.flow.passed) = Default::default();
+            self.flow.hashed.clear();
             for (id, row) in self.pending.clone().into_iter().filter(|(_, row)| row.at == PARKED) {
                 self.release(id, row.deliveries, row.reason, now);
             }
