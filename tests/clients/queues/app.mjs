@@ -36,6 +36,7 @@ function conclude(job) {
   if (attempt <= data.failures) throw new RangeError(`failure ${attempt}${data.padding ?? ""}`);
   if (data.fatal) throw new Fatal(data.fatal);
   if (data.retry_after && !lastError) throw new RetryAfter(data.retry_after);
+  if (data.fails_until && !existsSync(data.fails_until)) throw new Error("outage");
   if (data.needs_file && !existsSync(data.needs_file)) throw new Fatal("no file");
   if (data.gather) return job.inputs.map((each) => (each.state === "done" ? each.result : each.state));
   if (data.result_bytes) return "x".repeat(data.result_bytes);

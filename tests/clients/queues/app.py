@@ -1,4 +1,4 @@
-"""The Python side of the shared scenarios. app.mjs and tests/src/bin/queue-worker.rs follow the same protocol.
+"""The Python side of the shared scenarios. app.mjs and tests/src/bin/queue-worker follow the same protocol.
 
 The `weir-queue` command runs its worker, which does what each job's data says and prints events as JSON lines.
 The file that `amendment` names adds to that data, if it exists. With the option `size`, the worker handles batches.
@@ -85,6 +85,8 @@ def conclude(job):
     if "postpone" in job.data:
         time.sleep(job.data["busy"])
         raise RetryAfter(job.data["postpone"])
+    if "fails_until" in job.data and not os.path.exists(job.data["fails_until"]):
+        raise ValueError("outage")
     if "needs_file" in job.data and not os.path.exists(job.data["needs_file"]):
         raise Fatal("no file")
     if "gather" in job.data:

@@ -86,8 +86,9 @@ def language(request):
 
 
 @pytest.fixture
-def app(language, url, queue, tmp_path):
-    with Programs(tmp_path, language=language, url=url, name=queue.name) as programs:
+def app(language, url, queue, tmp_path, pytestconfig):
+    rust_worker = Path(pytestconfig.getoption("--rust-worker")).resolve()
+    with Programs(tmp_path, rust_worker, language=language, url=url, name=queue.name) as programs:
         yield programs
 
 

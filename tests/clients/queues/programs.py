@@ -19,7 +19,10 @@ NODE_COMMAND = ["node", ROOT / "client/typescript/dist/cli.js"]
 PATIENCE_SECONDS = 90
 numbers = itertools.count()
 once_per_package = pytest.mark.parametrize("language", ["python", "typescript"])
-asyncio_at_night = pytest.mark.parametrize("language", ["python", pytest.param("asyncio", marks=pytest.mark.slow), "typescript"])
+ASYNCIO_AT_NIGHT = ["python", pytest.param("asyncio", marks=pytest.mark.slow), "typescript"]
+asyncio_at_night = pytest.mark.parametrize("language", ASYNCIO_AT_NIGHT)
+all_workers = pytest.mark.parametrize("language", [*ASYNCIO_AT_NIGHT, "rust"])
+rust_at_night = pytest.mark.parametrize("language", [*ASYNCIO_AT_NIGHT, pytest.param("rust", marks=pytest.mark.slow)])
 
 
 def crash_twice(db, name, count):

@@ -1,21 +1,10 @@
 """The retries after a crash, in all three languages. They run together, until one of them crashes the worker again."""
 
 import signal
-from pathlib import Path
 
-import pytest
-from programs import until
+from programs import all_workers, until
 
-pytestmark = pytest.mark.parametrize(
-    "language", ["python", pytest.param("asyncio", marks=pytest.mark.slow), "typescript", "rust"]
-)
-
-
-@pytest.fixture(autouse=True)
-def group(app, pytestconfig):
-    """The Rust worker sets no policy."""
-    app.rust_worker = Path(pytestconfig.getoption("--rust-worker")).resolve()
-    app.worker("--drain", language="python", options={"backoff": "0s", "attempts": 3}).finish()
+pytestmark = all_workers
 
 
 def start(backlog, concurrency):

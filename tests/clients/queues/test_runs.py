@@ -1,13 +1,12 @@
 """The order of a key when something happens in the middle of its run. test_taking_ahead.py has crashes and timeouts."""
 
 import contextlib
-from pathlib import Path
 
 import pytest
-from programs import LIBRARIES, asyncio_at_night, until
+from programs import all_workers, rust_at_night, until
 
 
-@asyncio_at_night
+@rust_at_night
 @pytest.mark.parametrize(
     "fault",
     [{"failures": 1}, *(pytest.param(each, marks=pytest.mark.slow) for each in [{"retry_after": "50ms"}, {"fatal": "no"}])],
@@ -24,7 +23,7 @@ def test_no_job_starts_behind_a_failed_one(backlog, fault):
     assert backlog.retries() == ([failing] if "failures" in fault else [])
 
 
-@asyncio_at_night
+@rust_at_night
 def test_no_job_commits_behind_a_write_of_the_wrong_type(backlog, db, queue):
     db("SET", "target", "a string")
     worker = backlog.worker(runs=True, backoff="1h")
@@ -38,7 +37,7 @@ def test_no_job_commits_behind_a_write_of_the_wrong_type(backlog, db, queue):
     assert (backlog.commits(), backlog.retries()) == (backlog.numbers(), [refused])
 
 
-@asyncio_at_night
+@rust_at_night
 def test_a_run_waits_behind_a_commit_that_gets_oom(backlog, full):
     worker = backlog.worker(runs=True)
     with contextlib.ExitStack() as stack:
@@ -52,7 +51,7 @@ def test_a_run_waits_behind_a_commit_that_gets_oom(backlog, full):
     assert (backlog.starts(), backlog.commits()) == (backlog.numbers(), [large])
 
 
-@asyncio_at_night
+@rust_at_night
 @pytest.mark.parametrize("sleep", [0, pytest.param(3600, marks=pytest.mark.slow)])
 def test_a_cancelled_job_commits_nothing_and_its_key_goes_on(backlog, queue, sleep):
     worker = backlog.worker(runs=True)
@@ -64,11 +63,9 @@ def test_a_cancelled_job_commits_nothing_and_its_key_goes_on(backlog, queue, sle
     assert (backlog.commits(), backlog.retries()) == (backlog.numbers(unwanted), [])
 
 
-@pytest.mark.parametrize("language", [*LIBRARIES, "rust"])
-def test_keys_stay_in_order_through_failures_and_a_kill(app, backlog, pytestconfig):
+@all_workers
+def test_keys_stay_in_order_through_failures_and_a_kill(backlog):
     keys, options = 3, {"runs": True, "concurrency": 2}
-    app.rust_worker = Path(pytestconfig.getoption("--rust-worker")).resolve()
-    app.worker("--drain", language="python", options={"backoff": "0s"}).finish()
     worker = backlog.worker(**options)
     with backlog.intercept(worker, keys=keys) as middle:
         for _ in range(5):

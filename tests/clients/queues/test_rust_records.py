@@ -1,13 +1,10 @@
 """The Rust client reads and writes job records in the same format as the other libraries."""
 
-from pathlib import Path
-
 from programs import entries, once_per_package
 
 
 @once_per_package
-def test_rust_continues_a_flow_of_another_library(app, db, pytestconfig):
-    app.rust_worker = Path(pytestconfig.getoption("--rust-worker")).resolve()
+def test_rust_continues_a_flow_of_another_library(app, db):
     producer = app.producer()
     producer.call("submit", {"result": {"é": [0]}}, id="first")
     producer.call("submit", {}, id="empty")
@@ -17,7 +14,7 @@ def test_rust_continues_a_flow_of_another_library(app, db, pytestconfig):
 
     options = {"name": "collect", "key": "k", "priority": 1, "allow_failures": True}
     producer.call("submit", {}, id="theirs", after=["first", "empty"], **options)
-    producer.call("submit", {"progress": [1, 2], "children": [{"result": "é"}, {}]}, id="parent")
+    producer.call("submit", {"progress": [[1, 2]], "children": [{"result": "é"}, {}]}, id="parent")
     app.worker(language="rust")
     results = [producer.call("job.result", job) for job in ("theirs", "parent", "fan-in")]
     assert results == [[{"é": [0]}, None], None, ["é", None]]

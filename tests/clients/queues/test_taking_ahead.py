@@ -3,9 +3,9 @@
 import signal
 
 import pytest
-from programs import asyncio_at_night, until
+from programs import rust_at_night, until
 
-pytestmark = asyncio_at_night
+pytestmark = rust_at_night
 also_in_runs = pytest.mark.parametrize("runs", [False, True], ids=["ahead", "runs"])
 
 

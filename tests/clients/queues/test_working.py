@@ -4,7 +4,7 @@ import signal
 import time
 
 import pytest
-from programs import entries, once_per_package, until
+from programs import entries, once_per_package, rust_at_night, until
 from weir_queue import Counts, NewJob
 
 HOUR = 3600
@@ -35,6 +35,7 @@ def test_failures_are_retried_recorded_and_dead_lettered(app, db, queue):
     assert db("XINFO", "CONSUMERS", app.name, "workers") == []
 
 
+@rust_at_night
 @pytest.mark.parametrize(
     "options",
     [
@@ -142,3 +143,16 @@ def test_removing_names_removes_the_filter(app, queue):
     assert "changed FILTER" in app.drain(group="g").log
     queue.add({}, name="b")
     assert app.drain(group="g").summary() == {"done": 1}
+
+
+@once_per_package
+@pytest.mark.slow
+@pytest.mark.parametrize(("option", "value"), [("size", 0), ("size", 1001), ("wait", 50), ("attempts", 1)])
+def test_bad_batch_options_change_nothing(app, db, option, value):
+    assert option in app.worker(options={"size": 10, option: value}).finish(status=1).log
+    assert db("EXISTS", app.name) == 0
+
+
+@once_per_package
+def test_runs_need_an_order(app):
+    assert "runs needs key" in app.worker(options={"runs": True, "key_concurrency": 4}).finish(status=1).log
