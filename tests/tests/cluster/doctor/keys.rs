@@ -52,8 +52,9 @@ async fn a_held_backlog_is_reported_by_its_cause_only() {
 async fn an_index_without_memory_is_reported_and_hides_no_other_finding() {
     let cluster = start(1, &format!("{PLAIN} --maxmemory 1mb")).await;
     let c = &mut plain(&cluster, 0).await;
-    run_all(c, (1..=16_000).map(|n| format!("XADD s {n} k {n:0120} p 5"))).await;
-    run_all(c, ["XGROUP CREATE s rated 0", "XGROUP POLICY s rated ACKWAIT 1h KEYFIELD k KEYRATE 5 1h"]).await;
+    // Each key has a second entry, which keeps it in the index.
+    run_all(c, (1..=32_000).map(|n| format!("XADD s {n} k {:0120} p 5", n / 2))).await;
+    run_all(c, ["XGROUP CREATE s rated 0", "XGROUP POLICY s rated ACKWAIT 1h KEYFIELD k KEYRATE 1 1h"]).await;
     let read = "XREADGROUP GROUP rated c NOACK BLOCK 200 STREAMS s >";
     ask_until(c, read, |reply| !reply.contains("[k, ")).await;
     run_all(c, (0..200).map(|n| format!("XGROUP CREATE other g{n} 0 MKSTREAM"))).await;
@@ -71,7 +72,7 @@ async fn an_index_without_memory_is_reported_and_hides_no_other_finding() {
     );
     assert_has(cases(&report, "huge-stream")[0]["remedy"].as_str().unwrap(), "XTRIM s MAXLEN n ACKED");
     assert_has(&cluster.weir(0, "keys s rated").await.unwrap().to_string(), "stalled for lack of memory");
-    assert!(!ask(c, "XINFO FLOW s unread").await.contains("queued, 16000"));
+    assert!(!ask(c, "XINFO FLOW s unread").await.contains("queued, 32000"));
 
     run_all(c, ["XGROUP POLICY s rated KEYRATE 1 1"]).await;
     ask_until(c, read, |reply| reply.contains("[k, ")).await;
