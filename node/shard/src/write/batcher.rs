@@ -428,6 +428,11 @@ impl Batcher {
             redirect(woken.into_iter().chain(gathered.drain(..)));
             return self.scripts.on_follower().await;
         }
+        // A replica that has regained its quorum since `propose_when` has not waited for a commit.
+        if core.proposals.in_flight().len() >= self.limits.batches_in_flight_max {
+            // The blocked clients that were woken for this batch need the next one.
+            return core.signals.woken.notify_one();
+        }
         let (nonce, bytes_max) = (Nonce(self.next_nonce), self.limits.batch_bytes_max.saturating_mul(2));
         let mut draft = Draft::new(core, nonce, term, bytes_max);
         // The seen times of empty polls must be logged before any later command. They therefore join a batch
