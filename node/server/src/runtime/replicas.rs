@@ -112,6 +112,8 @@ impl Replicas {
         let missing: Vec<_> =
             missing.filter_map(|shard| Some((shard.clone(), *listed.get(&shard.id.0)?))).collect();
         let Node { stamp_clock, metrics, .. } = &*self.node;
+        // A replica can lead before it is attached to the map. It must not expire keys by an unadjusted wall clock.
+        stamp_clock.start_at(map.pairing.clock_start);
         let mut result = Ok(());
         for started in self
             .starter
