@@ -441,6 +441,23 @@ fn keys_with_the_same_hash_share_their_hashed_deliveries() {
 }
 
 #[test]
+fn hashed_deliveries_leave_a_window_that_was_shortened() {
+    let limits = |window_ms| keyed(1, Some(Rate { count: 1, window_ms }));
+    let mut shard = Shard::with_options(Rules::Level10, ack_wait(60_000), limits(86_400_000), priorities(10));
+    shard.append("s", 1..=1, "k a");
+    let job = shard.take(1).remove(0);
+    shard.ack(&job);
+    let (epoch, step) = (shard.index_epoch(), DeferralStep::HashUsage);
+    shard.run(command(DeliveryCommand::Deferral { key: key("s"), group: key("g"), epoch, step }));
+    let (change, limits) = (PolicyChange::default(), limits(1000));
+    shard.run(command(DeliveryCommand::SetLimits { key: key("s"), group: key("g"), change, limits }));
+    shard.append("s", 2..=2, "k a");
+    assert!(shard.take(1).is_empty());
+    shard.wait_ms(1001);
+    assert_eq!(shard.take(1).len(), 1);
+}
+
+#[test]
 fn a_blocked_group_counts_as_recovered_once_when_its_probe_succeeds() {
     let change = PolicyChange { backoff_ms: Some(vec![600_000]), ..ack_wait(60_000) };
     let mut node = FullNode::new(Rules::Level9, change, keyed(1, None));

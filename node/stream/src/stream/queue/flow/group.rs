@@ -479,6 +479,9 @@ impl Group {
         {
             flow.state.epoch = epoch;
         }
+        if limits.key_rate.window_ms < flow.state.limits.key_rate.window_ms && !forgets_keys {
+            flow.cap_hashed_times(now_ms);
+        }
         let done = match forgets_keys {
             true => self.forget_keys(limits, is_indexed, now_ms),
             false => Reconfigured { freed: Vec::new(), debris: flow.replace_limits(limits) },

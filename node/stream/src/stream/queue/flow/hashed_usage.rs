@@ -29,6 +29,15 @@ impl Flow {
         }
     }
 
+    /// Moves the rows that were rounded into the future to `now_ms`. They could outlast a shorter window many times.
+    pub(super) fn cap_hashed_times(&mut self, now_ms: u64) {
+        let at_ms = now_ms.saturating_sub(self.state.stepped_ms);
+        while let Some(row @ [_, hash, count]) = self.hashed_usage.last().filter(|row| row[0] > at_ms) {
+            self.hashed_usage.remove(row);
+            record(&mut self.hashed_usage, at_ms, hash, count);
+        }
+    }
+
     /// Adds `more` deliveries to each key with this hash. The addition wraps, so it can also subtract.
     pub(super) fn count_hashed(&mut self, hash: u64, more: u64) {
         let mut counted = Vec::new();

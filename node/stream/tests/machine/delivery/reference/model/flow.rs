@@ -269,6 +269,9 @@ impl Group {
                 self.release(id, row.deliveries, row.reason, now);
             }
         }
+        if limits.key_rate.1 < self.flow.limits.key_rate.1 {
+            self.flow.hashed.iter_mut().for_each(|(_, at)| *at = now.min(*at));
+        }
         (self.flow.limits, self.flow.selection) = (limits, selection);
     }
 
