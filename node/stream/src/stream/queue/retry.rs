@@ -374,7 +374,7 @@ impl Group {
         match (action, batch) {
             (SettleAction::Fail, Some(jobs)) => self.split_batch(id, jobs),
             (SettleAction::Fail, None) => self.fail_alone(id),
-            (SettleAction::Silent, Some(_)) => self.postpone_batch(id),
+            (SettleAction::Silent, Some(jobs)) => self.postpone_batch(id, jobs),
             (SettleAction::Silent, None) if delay_ms > Some(0) => self.postpone_alone(id),
             _ => {}
         }

@@ -116,8 +116,9 @@ impl Group {
             FIRST_BATCH_LIMIT => jobs.clamp(1, FIRST_BATCH_LIMIT - 1),
             limit => limit.min(jobs).div_ceil(PARTS).max(1),
         };
+        let part = jobs.div_ceil(PARTS).min(FIRST_BATCH_LIMIT - 1);
         let joint = match self.joint_retry(id) {
-            Some(JointRetry::Limited(limit)) if limit < jobs => JointRetry::Fixed(limit),
+            Some(JointRetry::Limited(limit)) if limit < jobs => JointRetry::Fixed(limit.max(part)),
             Some(JointRetry::Fixed(_)) => JointRetry::Fixed(lower),
             _ => JointRetry::Limited(lower),
         };
@@ -130,9 +131,13 @@ impl Group {
         jobs.joint_successes = 0;
     }
 
-    /// Records that a job was postponed with its whole batch.
-    pub(crate) fn postpone_batch(&mut self, id: EntryId) {
-        self.set_joint_retry(id, JointRetry::Postponed(self.joint_limit(id)));
+    /// Records that a job was postponed with its whole batch of `jobs`. A batch that has grown again keeps its size.
+    pub(crate) fn postpone_batch(&mut self, id: EntryId, jobs: u32) {
+        let limit = match self.joint_retry(id) {
+            Some(JointRetry::Limited(limit)) => limit.max(jobs.min(FIRST_BATCH_LIMIT - 1)),
+            _ => self.joint_limit(id),
+        };
+        self.set_joint_retry(id, JointRetry::Postponed(limit));
     }
 
     /// Records that a job was postponed on its own. If its batch was postponed before, it must not hold up another.

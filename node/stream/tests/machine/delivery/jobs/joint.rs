@@ -182,9 +182,23 @@ fn a_bad_job_fails_only_one_batch_that_has_grown_again() {
                 if batch.len() == 1 { Fail } else { Together { is_silent: false, jobs: batch.len() as u32 } };
             shard.settle(if has_bad_job { failure } else { Done }, batch);
         }
-        assert!(failed_sizes[0] > 1 && failed_sizes[1..] == [1, 1, 1], "{failed_sizes:?}");
+        let shrinks = failed_sizes.is_sorted_by(|larger, smaller| larger.div_ceil(8) >= *smaller);
+        assert!(failed_sizes[0] > 1 && shrinks && failed_sizes.ends_with(&[1, 1, 1]), "{failed_sizes:?}");
         let left = (1..=400).filter(|n| !state_of(&shard, &format!("{n}-0")).starts_with("finished"));
         assert_eq!(Vec::from_iter(left), [BAD]);
+    }
+}
+
+#[test]
+fn a_batch_that_has_grown_again_does_not_fall_back_to_single_jobs() {
+    for (is_silent, limit_min) in [(true, 30), (false, 13)] {
+        for mut shard in queues(1000, 5) {
+            fail_all(&mut shard, 1000, &[100, 100, 100, 13, 2]);
+            let batch = Vec::from_iter(shard.jobs(take("a", 1000)).iter().map(receipt_of));
+            batch.chunks(100).for_each(|part| _ = shard.settle(Together { is_silent, jobs: 100 }, part));
+            let limit: u32 = values(&shard.jobs(take("a", 1))[0], "together").parse().unwrap();
+            assert!(limit >= limit_min, "{limit}");
+        }
     }
 }
 

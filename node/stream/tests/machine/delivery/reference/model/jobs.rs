@@ -246,11 +246,15 @@ impl Group {
             self.jobs.successes = 0;
         }
         match batch.map(u64::from) {
-            Some(_) if action == "silent" => {
+            Some(jobs) if action == "silent" => {
+                self.jobs.limits.extend(was_widened.then_some((id, jobs)));
                 self.jobs.postponed.insert(id);
                 self.jobs.fixed.remove(&id);
             }
-            Some(_) if was_widened => _ = self.jobs.fixed.insert(id),
+            Some(jobs) if was_widened => {
+                self.jobs.limits.insert(id, limit.max(jobs.div_ceil(8)));
+                self.jobs.fixed.insert(id);
+            }
             Some(_) if limit == 10_000 => _ = self.jobs.limits.insert(id, 9999),
             Some(jobs) if limit == 9999 => _ = self.jobs.limits.insert(id, jobs),
             Some(jobs) => _ = self.jobs.limits.insert(id, limit.min(jobs).div_ceil(8)),
