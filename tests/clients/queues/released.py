@@ -1,4 +1,4 @@
-"""The libraries and scenarios of release 0.1.3, from the git history, and the data of released nodes."""
+"""The libraries and scenarios of releases, from the git history, and the data of released nodes."""
 
 import contextlib
 import json
@@ -15,24 +15,25 @@ from lib.testbed import Cluster
 from local_cluster import PLAIN
 from programs import ROOT, Program, Programs, until
 
-COMMIT = "b58f5454"
+COMMITS = {"0.1.3": "b58f5454", "0.1.4": "114a35e2"}
 
 
-def extract(tree: Path, *paths: str) -> None:
+def extract(tree: Path, *paths: str, release: str = "0.1.3") -> None:
+    commit = COMMITS[release]
     if "OLDEST_CLIENTS" in os.environ:
-        pytest.skip("release 0.1.3 needs redis-py 8 and ioredis 6")
-    archive = subprocess.run(["git", "archive", COMMIT, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=False)
-    assert archive.returncode == 0, f"cannot read commit {COMMIT}; in a shallow clone, run `git fetch --unshallow`"
+        pytest.skip(f"release {release} needs redis-py 8 and ioredis 6")
+    archive = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=False)
+    assert archive.returncode == 0, f"cannot read commit {commit}; in a shallow clone, run `git fetch --unshallow`"
     subprocess.run(["tar", "-xf", "-"], input=archive.stdout, cwd=tree, check=True)
 
 
-def build(tree: Path) -> Path:
-    extract(tree, "client/python", "client/typescript", "tests/clients/queues")
+def build(tree: Path, release: str = "0.1.3") -> Path:
+    extract(tree, "client/python", "client/typescript", "tests/clients/queues", release=release)
     (tree / "client/typescript/node_modules").symlink_to(ROOT / "client/typescript/node_modules")
     # Type checks would take most of the time, and depend on the current versions of the dependencies.
     path = tree / "client/typescript/tsconfig.json"
     config = json.loads(path.read_text())
-    config["compilerOptions"].update(noCheck=True, noResolve=True, declaration=False, types=[])
+    config["compilerOptions"].update(noCheck=True, noResolve=True, types=[])
     path.write_text(json.dumps(config))
     subprocess.run(["node", "build.mjs"], cwd=tree / "client/typescript", check=True)
     return tree
