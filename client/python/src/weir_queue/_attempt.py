@@ -152,7 +152,9 @@ class Attempt:
 
     def postpone_commit(self, parked: int = 0) -> None:
         self.commit_at = time.monotonic() + random.uniform(self.commit_pause / 2, self.commit_pause)
-        self.commit_pause = min(2 * self.commit_pause, COMMIT_PAUSE_SECONDS_MAX + parked * COMMIT_PAUSE_SECONDS_PER_PARKED)
+        self.commit_pause = min(
+            2 * self.commit_pause, COMMIT_PAUSE_SECONDS_MAX + parked * COMMIT_PAUSE_SECONDS_PER_PARKED
+        )
 
 
 def note_arguments(notes: dict[str, bytes]) -> Command:

@@ -104,7 +104,11 @@ class HeldJobs:
         with self.lock:
             if attempt not in self.parked:
                 size = attempt.job._written_bytes
-                if attempt.follower or len(self.parked) >= PARKED_MAX or sum(self.parked.values()) + size > PARKED_BYTES_MAX:
+                if (
+                    attempt.follower
+                    or len(self.parked) >= PARKED_MAX
+                    or sum(self.parked.values()) + size > PARKED_BYTES_MAX
+                ):
                     return False
                 self.parked[attempt] = size
                 self._free_slot(attempt)
