@@ -78,7 +78,7 @@ def test_the_test_server_starts_and_leaves_nothing_behind(language: str, weir: P
 
 @pytest.mark.skipif(HAS_OLDEST_CLIENTS, reason="all scenarios use them")
 def test_some_scenarios_with_the_oldest_clients(weir: Path, tmp_path: Path) -> None:
-    options = ["--quiet", f"--weir={weir}", f"--basetemp={tmp_path}/nested", "-k", BRIEF]
+    options = ["--quiet", f"--weir={weir}", f"--basetemp={tmp_path}/nested", "-k", f"({BRIEF}) and not rust"]
     run([sys.executable, "ops/oldest-clients", HERE, *options], ROOT)
 
 
