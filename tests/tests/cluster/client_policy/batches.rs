@@ -81,9 +81,13 @@ async fn a_batch_that_keeps_failing_is_split_and_spends_one_attempt() -> Outcome
     for attempt in [1, 2, 2] {
         drop(batches.expect(&all, attempt).await);
     }
-    for _ in 0..8 {
+    let mut finished = 0;
+    while finished < 16 {
         let part = batches.next().await;
-        assert_eq!(Vec::from_iter(part.jobs.iter().map(|job| job.deliveries)), [2, 2]);
+        // The parts may grow again with each success.
+        assert!(part.jobs.len() <= finished.max(2), "{} jobs after {finished}", part.jobs.len());
+        assert!(part.jobs.iter().all(|job| job.deliveries == 2));
+        finished += part.jobs.len();
         part.finish(&client, &[]);
     }
     until_logged(&client, 16).await;
