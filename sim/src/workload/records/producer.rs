@@ -11,14 +11,17 @@ use crate::{
 
 /// Inputs and repeats are drawn from this many of the last submissions, so that most are still unfinished.
 const RECENT: usize = 6;
+/// The final read returns all records in one reply. Where replies are limited, only repeats follow this many jobs.
+const LIMITED_JOBS_MAX: usize = 400;
 
 /// Returns when the faults have ended, and each of its submissions is acknowledged.
 pub(super) async fn run(me: &mut Worker, queue: &Queue) {
     me.stage.crowd.pause_ms_max /= 4;
     let mut submitted: Vec<JobId> = Vec::new();
     while me.again().await {
+        let is_full = me.stage.limits_replies && queue.history.borrow().submissions.len() >= LIMITED_JOBS_MAX;
         let (rng, recent) = (me.client.rng(), &submitted[submitted.len().saturating_sub(RECENT)..]);
-        let id = if !recent.is_empty() && rng.random_bool(0.1) {
+        let id = if !recent.is_empty() && (is_full || rng.random_bool(0.1)) {
             *pick(rng, recent)
         } else {
             queue.prepare(draw_rule(recent, rng), rng)
