@@ -144,6 +144,9 @@ bugs! {
     SeriesOverlap, "series-overlap", "A series loses NOOVERLAP, and fires while its entry is unfinished";
     NoAlternation, "no-alternation", "XTAKE in a script ignores RETRIES ALTERNATE";
     NoJointRetries, "no-joint-retries", "Scripts ignore TOGETHER, so each joint failure spends an attempt";
+    IgnoreTasks, "ignore-tasks", "XTAKE in a script ignores TASKS, and gets the jobs that are set aside";
+    IgnoreOwnAttempts, "ignore-own-attempts", "XSETTLE in a script ignores ATTEMPTS";
+    FanOutsBlockQueue, "fan-outs-block-queue", "No job passes the fan-outs that wait for memory";
     NoRefund, "no-refund", "XSETTLE UNSTARTED in a script uses up the rate, as SILENT does";
     DeletedJobIsDone, "deleted-job-is-done", "A pending job whose entry is deleted is recorded as done";
     CommitAfterCancel, "commit-after-cancel", "The guard of a cancelled job lets its transaction commit";

@@ -477,7 +477,9 @@ impl Hasher {
             | JobRow::WidenOnly(_)
             | JobRow::Suspect(..)
             | JobRow::Joint(..)
-            | JobRow::JointSuccesses(_) => {}
+            | JobRow::JointSuccesses(_)
+            | JobRow::Attempts(..)
+            | JobRow::Aside(..) => {}
             JobRow::Header(None)
             | JobRow::Lease(_, None)
             | JobRow::Follows(_, None)

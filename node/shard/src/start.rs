@@ -2,7 +2,7 @@
 
 use crate::background;
 use crate::background::progress::Progress;
-use crate::background::{held_jobs, payload_work::PayloadWork, sweeper};
+use crate::background::{fan_outs, held_jobs, payload_work::PayloadWork, sweeper};
 use crate::handle::{Inner, Queues, ShardHandle};
 use crate::memory::stream_cache::StreamCache;
 use crate::metrics::ShardMetrics;
@@ -201,6 +201,7 @@ pub async fn start_above(
     );
     spawn.spawn("shard-admission", Box::pin(PayloadWork::Admission.run(core.clone(), writes.downgrade())));
     spawn.spawn("shard-held-jobs", Box::pin(held_jobs::run(core.clone(), writes.downgrade())));
+    spawn.spawn("shard-fan-outs", Box::pin(fan_outs::run(core.clone(), writes.downgrade())));
     let disks =
         admission::watch_disks(core.clone(), group.status(), options.space_low, full, writes.downgrade());
     spawn.spawn("shard-disks", Box::pin(disks));

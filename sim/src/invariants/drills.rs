@@ -15,6 +15,7 @@ pub(crate) const RETURNS_SKIP_BACKOFF: &str = "returns_skip_backoff";
 pub(crate) const RATES_ARE_REFUNDED: &str = "rates_are_refunded";
 pub(crate) const NEW_JOBS_GET_TURNS: &str = "new_jobs_get_turns";
 pub(crate) const JOINT_RETRIES_ARE_FREE: &str = "joint_retries_are_free";
+pub(crate) const TASKS_ARE_HONORED: &str = "tasks_are_honored";
 pub(crate) const RECORDS_OUTLAST_RERUNS: &str = "records_outlast_reruns";
 pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
@@ -83,6 +84,9 @@ pub(crate) const ALTERNATE: Kind = Kind { invariant: NEW_JOBS_GET_TURNS, steps: 
 /// Likewise.
 pub(crate) const JOINT: Kind =
     Kind { invariant: JOINT_RETRIES_ARE_FREE, steps: fail_together, rounds_max: 1 };
+
+/// Likewise.
+pub(crate) const TASKS: Kind = Kind { invariant: TASKS_ARE_HONORED, steps: report_task, rounds_max: 1 };
 
 /// Likewise.
 pub(crate) const RERUN: Kind = Kind { invariant: RECORDS_OUTLAST_RERUNS, steps: rerun_job, rounds_max: 1 };
@@ -238,6 +242,27 @@ fn fail_together(rng: &mut StdRng) -> Vec<Step> {
         Read("XINFO POLICY KEY g", "... waiting 1 exhausted 1"),
     ]);
     steps
+}
+
+fn report_task(rng: &mut StdRng) -> Vec<Step> {
+    const SET_ASIDE: &str = "local job = redis.call('XTAKE', KEYS[1], 'g', 'c', 'TASKS', 1, 'bill')[1] \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'UNSTARTED', 'TASK', 'mail', 'RECEIPTS', 1, job[4])";
+    const TAKE_OTHERS: &str = "return redis.call('XTAKE', KEYS[1], 'g', 'c', 'TASKS', 1, 'bill') and 1 or 0";
+    const FAIL_FOR_GOOD: &str = "local job = redis.call('XTAKE', KEYS[1], 'g', 'c', 'TASKS', 2, 'bill', 'mail')[1] \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'FAIL', 'ATTEMPTS', 1, 'RECEIPTS', 1, job[4])";
+    let policies = [
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 MAXDELIVER 5", "OK"),
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 MAXDELIVER 5 keyfield f", "OK"),
+    ];
+    vec![
+        Write("XGROUP CREATE KEY g 0 MKSTREAM", "OK"),
+        *pick(rng, &policies),
+        Write("XADD KEY 1 f a", "1-0"),
+        Script(SET_ASIDE, "ok"),
+        Script(TAKE_OTHERS, "0"),
+        Script(FAIL_FOR_GOOD, "ok"),
+        Read("XINFO POLICY KEY g", "... waiting 0 exhausted 1"),
+    ]
 }
 
 fn rerun_job(rng: &mut StdRng) -> Vec<Step> {

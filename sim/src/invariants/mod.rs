@@ -160,7 +160,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 117] = [
+pub(crate) const WORDS: [(&str, &str); 118] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (tables_agree::NAME, "a replica's counters and indexes equal a recount, and each job is in one place"),
@@ -361,6 +361,10 @@ pub(crate) const WORDS: [(&str, &str); 117] = [
     (drills::RATES_ARE_REFUNDED, "a job returned with XSETTLE UNSTARTED does not count toward RATE"),
     (drills::NEW_JOBS_GET_TURNS, "with RETRIES ALTERNATE, other jobs start although a retry is always due"),
     (drills::JOINT_RETRIES_ARE_FREE, "with TOGETHER, jobs that fail together again spend no attempt"),
+    (
+        drills::TASKS_ARE_HONORED,
+        "a job that is set aside goes only to a take that names its task, and ends at its own limit",
+    ),
     (
         drills::RECORDS_OUTLAST_RERUNS,
         "a replay finds the inputs of its job, and a rewind runs no cancelled job",

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 133] = [
+const TOPICS: [(&str, &str); 134] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -64,6 +64,7 @@ const TOPICS: [(&str, &str); 133] = [
     ("rates_are_refunded", "delivery"),
     ("new_jobs_get_turns", "delivery"),
     ("joint_retries_are_free", "delivery"),
+    ("tasks_are_honored", "delivery"),
     ("records_outlast_reruns", "delivery"),
     ("timers_are_replaced", "time"),
     ("expiry_pauses_per_database", "time"),

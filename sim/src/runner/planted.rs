@@ -91,6 +91,8 @@ impl Bug {
             | ServerBug::NoRefund
             | ServerBug::NoAlternation
             | ServerBug::NoJointRetries
+            | ServerBug::IgnoreTasks
+            | ServerBug::IgnoreOwnAttempts
             | ServerBug::CancelSkipsDropped
             | ServerBug::IgnoreReplace
             | ServerBug::MergeNothing
@@ -132,6 +134,7 @@ impl Bug {
             | ServerBug::RecallWithoutKeys
             | ServerBug::KeepSpentKeys
             | ServerBug::RepackDropsEntry => Scenario::BadDay,
+            ServerBug::FanOutsBlockQueue => Scenario::FanOuts,
             ServerBug::IgnoreFollowerMemory => Scenario::UnevenShards,
             ServerBug::PlanByCount => Scenario::FullMoves,
             ServerBug::SealDropsEntry => Scenario::ManyStreams,
@@ -267,6 +270,7 @@ impl Bug {
             ServerBug::NoAlternation => &["new_jobs_get_turns"],
             ServerBug::CancelSkipsDropped => &["records_outlast_reruns"],
             ServerBug::NoJointRetries => &["joint_retries_are_free"],
+            ServerBug::IgnoreTasks | ServerBug::IgnoreOwnAttempts => &["tasks_are_honored"],
             ServerBug::NoRefund => &["rates_are_refunded"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
             ServerBug::LoseInvalidation => &["caches_converge"],
@@ -306,6 +310,7 @@ impl Bug {
             | ServerBug::FullRefusesDeadLetters
             | ServerBug::RecallWithoutKeys
             | ServerBug::KeepSpentKeys
+            | ServerBug::FanOutsBlockQueue
             | ServerBug::RepackDropsEntry => &["full_queues_drain"],
             ServerBug::IgnoreFollowerMemory | ServerBug::PlanByCount => &["memory_is_bounded"],
             ServerBug::SealDropsEntry => &["idle_streams_fit", "adds_are_kept", "nothing_skipped"],

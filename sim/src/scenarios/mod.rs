@@ -127,6 +127,9 @@ pub(crate) enum Scenario {
     /// A queue's handlers fail for a while, on nodes with little memory and disk.
     #[value(alias = "bad-day")]
     BadDay,
+    /// A backlog of jobs submits more jobs than the nodes have memory for.
+    #[value(alias = "fan-outs")]
+    FanOuts,
     /// Nodes that hold different shards run out of memory.
     #[value(alias = "uneven-shards")]
     UnevenShards,
@@ -227,6 +230,7 @@ impl Scenario {
             Self::BadDay => &presets::BAD_DAY,
             Self::UnevenShards => &presets::UNEVEN_SHARDS,
             Self::FullMoves => &presets::FULL_MOVES,
+            Self::FanOuts => &presets::FAN_OUTS,
             Self::ManyStreams => &presets::MANY_STREAMS,
             Self::AutoRepair => &presets::AUTO_REPAIR,
             Self::AllFeatures => &presets::ALL_FEATURES,

@@ -252,6 +252,13 @@ pub(super) static LARGE_VALUES: Preset = within(&[&env::LARGE_VALUES]);
 pub(super) static SMALL_DISK: Preset = within(&[&env::SMALL_DISK]);
 pub(super) static UNEVEN_SHARDS: Preset = within(&[&env::UNEVEN_SHARDS]);
 pub(super) static FULL_MOVES: Preset = Preset { nodes: 6..=6, ..within(&[&env::FULL_MOVES]) };
+pub(super) static FAN_OUTS: Preset = Preset {
+    environments: Menu::all_of(&[&env::FAN_OUTS]),
+    operations: Menu::NONE,
+    workloads: Menu::NONE,
+    faults: Menu::some_of(&[0, 1, 2], OUTAGES),
+    ..within(&[])
+};
 pub(super) static MANY_STREAMS: Preset = Preset {
     environments: Menu::all_of(&[&env::MANY_STREAMS]),
     operations: Menu::NONE,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BadDay, Shortage};
+use super::{BadDay, FanOuts, Shortage};
 
 /// How many clients of each kind, and how fast they are.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +90,9 @@ pub(crate) struct Crowd {
     /// A queue in database 0 whose handlers fail for a while, and its neighbors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) bad_day: Option<BadDay>,
+    /// A queue in database 0 whose jobs submit more jobs than fit into memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fan_outs: Option<FanOuts>,
     /// Short command sequences with known results, on keys of their own. At most one set.
     #[serde(default)]
     pub(crate) drills: usize,

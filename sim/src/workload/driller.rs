@@ -56,10 +56,11 @@ pub(super) async fn run(me: Worker, kind: Kind) {
     }
 }
 
-/// Runs the drills for blocked readers, refunds, alternating takes, joint retries and reruns once the faults are over.
+/// Runs the drills for blocked readers, refunds, alternating takes, joint retries, tasks and reruns once the faults are over.
 pub(super) async fn run_after_faults(me: Worker) {
     let mut driller = Driller::new(me);
-    for kind in [drills::WAKE, drills::REFUND, drills::ALTERNATE, drills::JOINT, drills::RERUN] {
+    for kind in [drills::WAKE, drills::REFUND, drills::ALTERNATE, drills::JOINT, drills::TASKS, drills::RERUN]
+    {
         driller.drill(kind).await;
     }
 }

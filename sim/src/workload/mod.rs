@@ -19,6 +19,7 @@ mod driller;
 mod enqueuer;
 mod expirer;
 mod false_waker;
+mod fan_outs;
 pub(crate) mod filler;
 mod flusher;
 pub(crate) mod hoarder;
@@ -73,6 +74,7 @@ use weir_resp::{ErrorKind, Value};
 pub(crate) use self::{
     bad_day::{BadDay, Shortage},
     crowd::{Crowd, Mix},
+    fan_outs::FanOuts,
     trimmer::BLOCK_ENTRIES_MAX,
 };
 use crate::{
@@ -312,6 +314,9 @@ impl Stage {
         }
         if let Some(day) = crowd.bad_day {
             workers.push(spawn_local(bad_day::run(std::array::from_fn(|_| worker()), day)));
+        }
+        if let Some(spec) = crowd.fan_outs {
+            workers.push(spawn_local(fan_outs::run(std::array::from_fn(|_| worker()), spec)));
         }
         for number in 0..crowd.cross_checkers {
             let key = number * self.keys.len() / crowd.cross_checkers;

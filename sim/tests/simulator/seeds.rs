@@ -247,6 +247,11 @@ fn jobs_with_records_end_once_despite_faults() {
 }
 
 #[test]
+fn submitted_jobs_pass_a_backlog_of_fan_outs() {
+    exercises("fan_outs", &["refused fan-outs"]);
+}
+
+#[test]
 fn a_queue_drains_after_a_bad_day() {
     exercises(
         "bad_day",

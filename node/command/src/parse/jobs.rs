@@ -4,7 +4,7 @@ use super::policy::{duration, unsigned};
 use super::*;
 use weir_stream::delivery::{
     Ahead, DeliveryCommand, DeliveryQuery, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, NOTE_BYTES_MAX, NOTES_MAX,
-    Note, RetryOptions, SettleAction, TOKEN_BYTES_MAX, Xsettle, Xtake,
+    Note, RetryOptions, RetryTerms, SettleAction, TOKEN_BYTES_MAX, TaskName, Xsettle, Xtake,
 };
 use weir_stream::{Command, GroupReadId, Query, Xreadgroup};
 
@@ -12,6 +12,7 @@ const BAD_RECEIPT: &str =
     "ERR invalid receipt: pass the receipt that XTAKE returned, which has the form id:fence";
 const BAD_COUNT: &str = "ERR COUNT must be a positive integer";
 const BAD_EACH_NOTE: &str = "ERR EACHNOTE takes a name, a count and one value for each receipt";
+const TASKS_MAX: usize = 10_000;
 const ACTIONS: [(&str, SettleAction); 6] = [
     ("DONE", SettleAction::Done),
     ("FAIL", SettleAction::Fail),
@@ -24,9 +25,15 @@ const ACTIONS: [(&str, SettleAction); 6] = [
 pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
     let (mut count, mut block, mut token, mut suspects) = (None, None, None, None);
     let (mut ahead, mut run) = (None, None);
-    let (mut alternates, mut together) = (None, None);
-    for option in args[4..].chunks(2) {
+    let (mut alternates, mut together, mut tasks) = (None, None, None);
+    let mut rest = &args[4..];
+    while !rest.is_empty() {
+        let option;
+        (option, rest) = rest.split_at_checked(2).ok_or(SYNTAX)?;
         match option {
+            [word, count] if is(word, "TASKS") && tasks.is_none() => {
+                tasks = Some(task_names(count, &mut rest)?)
+            }
             [word, arg] if is(word, "COUNT") && count.is_none() => {
                 count = Some(unsigned(arg).ok_or(BAD_COUNT)?);
             }
@@ -79,13 +86,23 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
     let ahead = ahead.or(run).map(|_| Ahead { slots, run: run.unwrap_or(1) });
     let retries = RetryOptions { alternates: alternates == Some(true), together: together.unwrap_or(0) };
     let command = match (suspects, ahead) {
-        _ if retries != RetryOptions::default() => {
-            Command::XtakeWithRetries { take, suspects: suspects.unwrap_or(u64::MAX), ahead, retries }
+        _ if retries != RetryOptions::default() || tasks.is_some() => {
+            Command::XtakeWithRetries { take, suspects: suspects.unwrap_or(u64::MAX), ahead, retries, tasks }
         }
         (None, None) => Command::Xtake(take),
         _ => Command::XtakeWithin { take, suspects: suspects.unwrap_or(u64::MAX), ahead },
     };
     Ok(Request::Write(command, block))
+}
+
+/// Takes `count` names from the start of `rest`.
+fn task_names(count: &Bytes, rest: &mut &[Bytes]) -> Parsed<Box<[TaskName]>> {
+    let count =
+        unsigned(count).and_then(|count| usize::try_from(count).ok()).filter(|count| *count <= TASKS_MAX);
+    let names = count.and_then(|count| rest.split_off(..count)).ok_or_else(|| {
+        format!("ERR TASKS takes a count of at most {TASKS_MAX}, followed by that many names")
+    })?;
+    Ok(names.iter().map(|name| TaskName::of(name)).collect())
 }
 
 fn jobs_together(arg: &Bytes) -> Parsed<u32> {
@@ -115,15 +132,23 @@ fn settle_arguments(args: &[Bytes]) -> Parsed<(Xsettle, Vec<Note>)> {
     let (word, mut rest) = args.get(3 + usize::from(guard)..).and_then(<[_]>::split_first).ok_or(SYNTAX)?;
     let (_, action) = ACTIONS.into_iter().find(|(name, _)| is(word, name)).ok_or(SYNTAX)?;
     let (mut delay_ms, mut error, mut notes) = (None, None, Vec::new());
-    let (mut each_note, mut together) = (None, None);
+    let (mut each_note, mut terms) = (None, RetryTerms::default());
     let receipts = loop {
         match rest {
             [word, arg, ..] if is(word, "DELAY") && delay_ms.is_none() => {
                 delay_ms = Some(duration("DELAY", arg)?)
             }
             [word, arg, ..] if is(word, "ERROR") && error.is_none() => error = Some(truncated(arg)),
-            [word, arg, ..] if is(word, "TOGETHER") && together.is_none() => {
-                together = Some(jobs_together(arg)?)
+            [word, arg, ..] if is(word, "TOGETHER") && terms.batch.is_none() => {
+                terms.batch = Some(jobs_together(arg)?)
+            }
+            [word, arg, ..] if is(word, "ATTEMPTS") && terms.attempts.is_none() => {
+                let attempts = unsigned(arg).filter(|attempts| *attempts > 0);
+                let attempts = attempts.ok_or("ERR ATTEMPTS must be a positive integer")?;
+                terms.attempts = Some(attempts.try_into().unwrap_or(u32::MAX));
+            }
+            [word, arg, ..] if is(word, "TASK") && terms.task.is_none() => {
+                terms.task = Some(TaskName::of(arg))
             }
             [word, name, value, after @ ..] if is(word, "NOTE") => {
                 notes.push((name.clone(), value.clone()));
@@ -150,16 +175,23 @@ fn settle_arguments(args: &[Bytes]) -> Parsed<(Xsettle, Vec<Note>)> {
     if error.is_some() && matches!(action, SettleAction::Done | SettleAction::Renew) {
         return Err("ERR ERROR applies only to FAIL, FATAL and SILENT".into());
     }
-    let action = match (together, action) {
-        (None, _) | (Some(1), SettleAction::Fail | SettleAction::Silent) => action,
-        (Some(jobs), SettleAction::Fail | SettleAction::Silent) if !guard => {
-            SettleAction::Together { is_silent: action == SettleAction::Silent, jobs }
-        }
-        _ => return Err("ERR TOGETHER applies only to FAIL and SILENT without GUARD".into()),
-    };
+    let action = with_terms(action, terms, guard)?;
     let notes = notes_for(receipts.len(), notes, each_note)?;
     let (key, group) = (args[1].clone(), args[2].clone());
     Ok((Xsettle { key, group, guard, action, delay_ms, error, receipts, lacks_memory: false }, notes))
+}
+
+fn with_terms(action: SettleAction, mut terms: RetryTerms, guard: bool) -> Parsed<SettleAction> {
+    use SettleAction::{Fail, Silent, Unstarted};
+    let has_batch = terms.batch.is_some();
+    terms.batch.take_if(|jobs| *jobs == 1);
+    if has_batch && !matches!(action, Fail | Silent) || guard && terms.batch.is_some() {
+        return Err("ERR TOGETHER applies only to FAIL and SILENT without GUARD".into());
+    }
+    if terms.task.is_some() && (guard || !matches!(action, Silent | Unstarted)) {
+        return Err("ERR TASK applies only to SILENT and UNSTARTED without GUARD".into());
+    }
+    Ok(action.with(terms).ok_or("ERR ATTEMPTS applies only to FAIL, SILENT and UNSTARTED")?)
 }
 
 /// Returns either the notes of the only receipt, or one note for each receipt.

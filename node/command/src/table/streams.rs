@@ -124,10 +124,11 @@ pub(super) const ROWS: &[Row] = &[
 row("xtake", -4, WRITE | BLOCKING, ONE, Update, jobs::xtake).doc(STREAM, REDIS_VERSION, "O(N), N being the jobs returned",
 "Delivers jobs to a consumer of a group, each with a lease and a receipt; waits for them with BLOCK.",
 "key group consumer [COUNT count] [BLOCK milliseconds] [TOKEN token] [SUSPECTS count] [AHEAD count] [RUN length] \
-         [RETRIES order] [TOGETHER count]"),
+         [RETRIES order] [TOGETHER count] [TASKS count name [name ...]]"),
 row("xsettle", -4, WRITE | FAST, ONE, Update, jobs::xsettle).doc(STREAM, REDIS_VERSION, "O(1) for each receipt",
 "Finishes, fails or renews jobs by their receipts; with GUARD, atomically with its transaction or script.",
 "key group [GUARD] DONE|FAIL|FATAL|SILENT|UNSTARTED|RENEW [DELAY milliseconds] [ERROR text] [TOGETHER count] \
+         [ATTEMPTS count] [TASK name] \
          [NOTE name value [NOTE name value ...] | EACHNOTE name count value [value ...]] \
          RECEIPTS count receipt [receipt ...]"),
     row("xsubmit", -8, WRITE | DENYOOM | FAST, ONE, Insert, records::xsubmit).doc(

@@ -38,11 +38,11 @@ fn brief_usage(row: &Row) -> Option<&'static str> {
         "xinfo|keys" => "XINFO KEYS key group [KEY value] [BLOCKED] [COUNT n]",
         "xsettle" => {
             "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|UNSTARTED|RENEW [DELAY ms] [ERROR text] [TOGETHER n] \
-             [NOTE name value]... [EACHNOTE name n value ...] RECEIPTS n receipt ..."
+             [ATTEMPTS n] [TASK name] [NOTE name value]... [EACHNOTE name n value ...] RECEIPTS n receipt ..."
         }
         "xtake" => {
             "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t] [SUSPECTS n] [AHEAD n] [RUN n] \
-             [RETRIES FIRST|ALTERNATE] [TOGETHER n]"
+             [RETRIES FIRST|ALTERNATE] [TOGETHER n] [TASKS n name ...]"
         }
         _ => return None,
     })

@@ -178,16 +178,20 @@ fn only_a_take_with_the_new_rules_for_retries_needs_level_10() {
         ("retries alternate", Format::Level10),
         ("RETRIES ALTERNATE AHEAD 3", Format::Level10),
         ("SUSPECTS 1 TOGETHER 8", Format::Level10),
+        ("TASKS 0", Format::Level10),
+        ("TASKS 2 COUNT mail COUNT 3", Format::Level10),
     ] {
         assert_eq!(write(&format!("XTAKE s g c {options}")).format(), format, "{options}");
     }
 }
 
 #[test]
-fn only_the_failure_of_a_batch_needs_level_10() {
+fn only_a_settlement_with_terms_needs_level_10() {
     for (options, format) in [
         ("FAIL TOGETHER 1", Format::Level8),
         ("FAIL TOGETHER 2", Format::Level10),
+        ("GUARD FAIL ATTEMPTS 3", Format::Level10),
+        ("UNSTARTED TASK mail", Format::Level10),
         ("SILENT DELAY 5 TOGETHER 100 NOTE a b", Format::Level10),
     ] {
         assert_eq!(write(&format!("XSETTLE s g {options} RECEIPTS 1 1-1:1")).format(), format, "{options}");

@@ -1,10 +1,12 @@
 //! Tasks that run outside the request path: timeouts, shard initialization, key expiry and freeing large values.
 //!
 //! The submodules propose due timers and retries (`sweeper`), dead letters and the keys of entries (`payload_work`),
-//! held jobs whose fields are on disk (`held_jobs`), the expiry of deduplication records, and the shrinking of job records
-//! (`ended_jobs`). `progress` decides when a write has timed out.
+//! held jobs whose fields are on disk (`held_jobs`), jobs that pass refused fan-outs (`fan_outs`), the expiry of
+//! deduplication records, and the shrinking of job records (`ended_jobs`).
+//! `progress` decides when a write has timed out.
 
 mod ended_jobs;
+pub(crate) mod fan_outs;
 pub(crate) mod held_jobs;
 pub(crate) mod payload_work;
 pub(crate) mod progress;

@@ -38,7 +38,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 const NAME_SHOWN_MAX: usize = 128;
 
 /// A consumer group: its database, its stream and its name.
-type Source = (Database, Key, Bytes);
+pub(super) type Source = (Database, Key, Bytes);
 
 /// Makes the commands to propose from the entries that were read.
 type Proposal = Box<dyn FnOnce(&Entries) -> Vec<Command> + Send>;

@@ -102,7 +102,10 @@ fn is_checked(one: &Submission) -> bool {
 }
 
 pub(super) fn refuse(core: &Core, one: Submission, shortage: Shortage) {
-    core.metrics.commits_refused.add(one.command.is_commit().into());
+    if one.command.is_commit() {
+        core.metrics.commits_refused.inc();
+        core.refused_fan_outs.note(&one.command);
+    }
     if let Some(sender) = one.sender {
         sender.send(Answer::Reply { reply: shortage.into(), index: 0 });
     }

@@ -208,20 +208,23 @@ fn faulty<'a>(
             Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })
         }
         Command::Script { at_ms, seen, ops }
-            if planted(Bug::NoAlternation) || planted(Bug::NoJointRetries) =>
+            if [Bug::NoAlternation, Bug::NoJointRetries, Bug::IgnoreTasks, Bug::IgnoreOwnAttempts]
+                .into_iter()
+                .any(planted) =>
         {
             let mut ops = ops.clone();
             for op in &mut ops {
-                if let Op::Command(Command::XtakeWithRetries { retries, .. }) = op {
+                if let Op::Command(Command::XtakeWithRetries { retries, tasks, .. }) = op {
+                    tasks.take_if(|_| planted(Bug::IgnoreTasks));
                     retries.alternates &= !planted(Bug::NoAlternation);
                     if planted(Bug::NoJointRetries) {
                         retries.together = 0;
                     }
-                } else if let Op::Command(Command::Xsettle(settle)) = op
-                    && matches!(settle.action, SettleAction::Together { .. })
-                    && planted(Bug::NoJointRetries)
-                {
-                    settle.action = SettleAction::Fail;
+                } else if let Op::Command(Command::Xsettle(settle)) = op {
+                    let (action, mut terms) = settle.action.split();
+                    terms.batch.take_if(|_| planted(Bug::NoJointRetries));
+                    terms.attempts.take_if(|_| planted(Bug::IgnoreOwnAttempts));
+                    settle.action = action.with(terms).unwrap_or(action);
                 }
             }
             Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })

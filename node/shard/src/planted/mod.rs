@@ -105,6 +105,12 @@ pub(crate) fn keeps_stored_jobs_held() -> bool {
     planted(Bug::StoredJobsStayHeld)
 }
 
+/// Whether the leader lets no job pass the fan-outs that wait for memory.
+#[inline]
+pub(crate) fn expedites_no_jobs() -> bool {
+    planted(Bug::FanOutsBlockQueue)
+}
+
 /// Whether a standby's reads use the time of the last round instead of the primary's current time.
 #[inline]
 pub(crate) fn standby_shows_expired_keys() -> bool {

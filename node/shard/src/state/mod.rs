@@ -15,6 +15,7 @@ mod node;
 pub(crate) mod planted_replies;
 mod proposals;
 pub(crate) mod receipts;
+mod refused_fan_outs;
 pub(crate) mod seen;
 mod status;
 
@@ -36,6 +37,7 @@ use crate::state::lineage::Lineage;
 use crate::state::node::NodeContext;
 use crate::state::proposals::Proposals;
 use crate::state::receipts::Receipts;
+use crate::state::refused_fan_outs::RefusedFanOuts;
 use crate::state::seen::SeenTimes;
 use crate::state::status::Status;
 use parking_lot::{Mutex, MutexGuard};
@@ -86,6 +88,7 @@ pub(crate) struct Core {
     pub(crate) signals: WaiterSignals,
     /// Wakes the leader's background tasks.
     pub(crate) alarms: Alarms,
+    pub(crate) refused_fan_outs: RefusedFanOuts,
     /// The node's settings and services.
     pub(crate) node: NodeContext,
     pub(crate) metrics: Arc<ShardMetrics>,
@@ -180,6 +183,7 @@ impl Core {
             garbage: GarbageQueue(Mutex::new(Some(garbage))),
             signals: WaiterSignals::default(),
             alarms: Alarms::default(),
+            refused_fan_outs: RefusedFanOuts::default(),
             node: NodeContext::new(space_low),
             metrics,
         }

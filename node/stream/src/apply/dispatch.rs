@@ -114,10 +114,15 @@ impl Machine {
                 take,
                 TakeOptions { suspects: Some(*suspects), ahead: *ahead, ..TakeOptions::default() },
             ),
-            Command::XtakeWithRetries { take, suspects, ahead, retries } => self.xtake(
+            Command::XtakeWithRetries { take, suspects, ahead, retries, tasks } => self.xtake(
                 unit,
                 take,
-                TakeOptions { suspects: Some(*suspects), ahead: *ahead, retries: *retries },
+                TakeOptions {
+                    suspects: Some(*suspects),
+                    ahead: *ahead,
+                    retries: *retries,
+                    tasks: tasks.as_deref(),
+                },
             ),
             Command::Xsettle(settle) => self.xsettle(unit, settle, &[]),
             Command::XsettleNoting { settle, notes } => self.xsettle(unit, settle, notes),

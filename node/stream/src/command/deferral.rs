@@ -18,13 +18,20 @@ pub enum DeferralStep {
     Rewind { kept: u64 },
     /// Stores the oldest deliveries within the window of KEYRATE without their keys. Needs format level 10.
     HashUsage,
+    /// Moves the cursor over these entries, which go through admission later. They have no keys. Needs format level 10.
+    Skip { entries: Vec<(EntryId, Placement)> },
+    /// Lets waiting entries go ahead of all others, or else puts them into their lanes. The list must have each earlier
+    /// unfinished entry of their ordering keys. Needs format level 10.
+    Expedite { entries: Vec<(EntryId, Placement)> },
 }
 
 impl DeferralStep {
-    pub(super) fn entries(&self) -> &[(EntryId, Placement)] {
+    pub(crate) fn entries(&self) -> &[(EntryId, Placement)] {
         match self {
             DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } | DeferralStep::HashUsage => &[],
-            DeferralStep::Recall { entries, .. } => entries,
+            DeferralStep::Recall { entries, .. }
+            | DeferralStep::Skip { entries }
+            | DeferralStep::Expedite { entries } => entries,
         }
     }
 }

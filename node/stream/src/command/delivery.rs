@@ -213,7 +213,10 @@ impl DeliveryCommand {
             Self::SetOptions { options, .. } => {
                 options.iter().map(PolicyOption::format).fold(Format::Level9, Format::max)
             }
-            Self::Deferral { step: DeferralStep::HashUsage, .. } => Format::Level10,
+            Self::Deferral {
+                step: DeferralStep::HashUsage | DeferralStep::Skip { .. } | DeferralStep::Expedite { .. },
+                ..
+            } => Format::Level10,
             Self::SetQuota { .. } | Self::Deferral { .. } => Format::Level9,
             Self::Records { command, .. } => command.format(),
         }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
 use weir_types::EntryId;
 
 /// The most jobs that one XTAKE delivers, and the most receipts of a guard. Neither is split into several log entries.
@@ -116,24 +117,69 @@ pub enum SettleAction {
     Renew,
     /// Like `Silent`, and the delivery no longer counts toward RATE and KEYRATE. Needs format level 9.
     Unstarted,
-    /// FAIL or SILENT with TOGETHER: the attempt has failed as one of a batch. Needs format level 10.
+    /// `Fail` with at least one of the terms. This and the next two need format level 10.
     #[doc(hidden)]
-    Together {
-        /// Whether it is SILENT.
-        is_silent: bool,
-        /// The size of the batch, which is at least 2.
-        jobs: u32,
-    },
+    FailWith(RetryTerms),
+    /// Likewise for `Silent`.
+    #[doc(hidden)]
+    SilentWith(RetryTerms),
+    /// Likewise for `Unstarted`.
+    #[doc(hidden)]
+    UnstartedWith(RetryTerms),
+}
+
+/// What a worker tells the server about the jobs that it returns. The order of fields is part of format level 10.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetryTerms {
+    /// TOGETHER: the attempt has failed as one of a batch of this size, which is at least 2.
+    pub batch: Option<u32>,
+    /// ATTEMPTS: the job's own limit, which is at least 1.
+    pub attempts: Option<u32>,
+    /// TASK: the job waits for a take that may know this task.
+    pub task: Option<TaskName>,
+}
+
+/// The hash of a task's name. If two collide, a worker gets a job that it cannot run, and returns it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TaskName(pub(crate) u64);
+
+impl TaskName {
+    /// The hash function is part of format level 10.
+    pub fn of(name: &[u8]) -> TaskName {
+        TaskName(XxHash3_64::oneshot(name))
+    }
 }
 
 impl SettleAction {
-    /// The action without TOGETHER, and the size of the batch if it had that option.
-    pub(crate) fn split(self) -> (SettleAction, Option<u32>) {
+    /// Adds terms to a plain action. Returns `None` if there are any, and the action schedules no retry.
+    #[doc(hidden)]
+    pub fn with(self, terms: RetryTerms) -> Option<SettleAction> {
         match self {
-            SettleAction::Together { is_silent: true, jobs } => (SettleAction::Silent, Some(jobs)),
-            SettleAction::Together { is_silent: false, jobs } => (SettleAction::Fail, Some(jobs)),
-            action => (action, None),
+            action if terms == RetryTerms::default() => Some(action),
+            SettleAction::Fail => Some(SettleAction::FailWith(terms)),
+            SettleAction::Silent => Some(SettleAction::SilentWith(terms)),
+            SettleAction::Unstarted => Some(SettleAction::UnstartedWith(terms)),
+            _ => None,
         }
+    }
+
+    /// The plain action and its terms.
+    #[doc(hidden)]
+    pub fn split(self) -> (SettleAction, RetryTerms) {
+        match self {
+            SettleAction::FailWith(terms) => (SettleAction::Fail, terms),
+            SettleAction::SilentWith(terms) => (SettleAction::Silent, terms),
+            SettleAction::UnstartedWith(terms) => (SettleAction::Unstarted, terms),
+            action => (action, RetryTerms::default()),
+        }
+    }
+
+    pub(crate) fn plain(self) -> SettleAction {
+        self.split().0
+    }
+
+    pub(crate) fn has_terms(self) -> bool {
+        self.plain() != self
     }
 }
 
@@ -168,6 +214,12 @@ impl Command {
             | Command::XtakeWithRetries { take, suspects, .. } => Some((&**take, Some(*suspects))),
             _ => None,
         }
+    }
+
+    /// If this is an XTAKE with TASKS, returns those.
+    pub(crate) fn known_tasks(&self) -> Option<&[TaskName]> {
+        let Command::XtakeWithRetries { tasks, .. } = self.inner() else { return None };
+        tasks.as_deref()
     }
 
     /// If this is an XSETTLE with GUARD, returns its arguments.
@@ -284,6 +336,10 @@ pub enum JobRow {
     Joint(EntryId, Option<JointRetry>),
     /// How many jobs with a limit have succeeded since one last failed. Needs format level 10.
     JointSuccesses(u32),
+    /// A pending entry's own limit on attempts. Needs format level 10.
+    Attempts(EntryId, Option<u32>),
+    /// The task of a pending entry that is set aside. Needs format level 10.
+    Aside(EntryId, Option<TaskName>),
 }
 
 /// What a [`JobRow`] is about.
@@ -324,7 +380,9 @@ impl JobRow {
             JobRow::LastTake(..) => (Format::Level8, JobTopic::Tokens),
             JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) => (Format::Level9, JobTopic::Policy),
             JobRow::Suspect(..) | JobRow::Follows(..) => (Format::Level9, JobTopic::Receipts),
-            JobRow::Joint(..) | JobRow::JointSuccesses(_) => (Format::Level10, JobTopic::Receipts),
+            JobRow::Joint(..) | JobRow::JointSuccesses(_) | JobRow::Attempts(..) | JobRow::Aside(..) => {
+                (Format::Level10, JobTopic::Receipts)
+            }
         }
     }
 
@@ -339,6 +397,8 @@ impl JobRow {
                 | JobRow::Suspect(..)
                 | JobRow::Joint(..)
                 | JobRow::JointSuccesses(_)
+                | JobRow::Attempts(..)
+                | JobRow::Aside(..)
         )
     }
 

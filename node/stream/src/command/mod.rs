@@ -73,7 +73,7 @@ pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;
 pub use jobs::{
     Ahead, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobTopic, JobsHeader, JointRetry, LastTake, Lease,
-    Losses, RetryOptions, SettleAction, UNKNOWN_TASK, Xsettle, Xtake,
+    Losses, RetryOptions, RetryTerms, SettleAction, TaskName, UNKNOWN_TASK, Xsettle, Xtake,
 };
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};
@@ -284,9 +284,15 @@ pub enum Command {
     /// Seals the open blocks of idle streams. Needs format level 10.
     #[doc(hidden)]
     Seal(Box<Seal>),
-    /// XTAKE with RETRIES ALTERNATE or TOGETHER. Without SUSPECTS, `suspects` is `u64::MAX`. Needs format level 10.
+    /// XTAKE with RETRIES ALTERNATE, TOGETHER or TASKS. Without SUSPECTS, `suspects` is `u64::MAX`. Needs format level 10.
     #[doc(hidden)]
-    XtakeWithRetries { take: Box<Xtake>, suspects: u64, ahead: Option<Ahead>, retries: RetryOptions },
+    XtakeWithRetries {
+        take: Box<Xtake>,
+        suspects: u64,
+        ahead: Option<Ahead>,
+        retries: RetryOptions,
+        tasks: Option<Box<[TaskName]>>,
+    },
 }
 
 impl Command {

@@ -142,7 +142,7 @@ pub enum Rule {
     /// A read with NOACK that passes a running job again also ends its run. Before, it only made the job's receipt stale,
     /// and the followers could not commit.
     NoackEndsRun,
-    /// XTAKE has RETRIES ALTERNATE, and it and XSETTLE have TOGETHER. Before, they fail with `TRYAGAIN`.
+    /// XTAKE has RETRIES ALTERNATE, TOGETHER and TASKS, and XSETTLE has TOGETHER, ATTEMPTS and TASK. Before, they fail with `TRYAGAIN`.
     RetryOptions,
     /// The places of parked retries are in the order in which they became due, after the jobs that were returned unstarted.
     /// Before, that order was not kept, because no read used it.
@@ -157,6 +157,8 @@ pub enum Rule {
     /// A dead job pins its inputs, and the entry of a dropped job can still be cancelled and expire. Before, those inputs
     /// could shrink, and a rewind of the group could run the dropped job regardless.
     RecordsOutlastReruns,
+    /// The leader may let the newest jobs pass the fan-outs that wait for memory. Before, such a queue could stall.
+    ExpeditedJobs,
     /// The leader may have the window of KEYRATE stored by hashes. Before, each key in it stayed in the index.
     HashedUsage,
 }
@@ -211,6 +213,7 @@ impl Rule {
             | Rule::QuotaAllowsRuns
             | Rule::DetailsOnDisk
             | Rule::RecordsOutlastReruns
+            | Rule::ExpeditedJobs
             | Rule::HashedUsage
             | Rule::UniqueSkipsExpired => Rules::Level10,
         }

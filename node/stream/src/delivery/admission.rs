@@ -15,10 +15,10 @@ use core::ops::ControlFlow;
 use weir_types::{Database, EntryId};
 
 /// The most entries that one command admits.
-const ENTRIES_MAX: usize = 2048;
+pub(super) const ENTRIES_MAX: usize = 2048;
 /// The most bytes of entries that a round reads, unless it has to keep up with producers. At least one entry is always
 /// read.
-const BYTES_MAX: usize = 2 << 20;
+pub(super) const BYTES_MAX: usize = 2 << 20;
 /// The limits of one round of admission. While producers append quickly, a round reads entries for several
 /// commands.
 const ROUND_COMMANDS_MAX: u64 = 128;
@@ -173,14 +173,12 @@ impl Machine {
         };
         let skips_rejected = group.has_filter() && !flow.has_unknown_keys();
         let entries = match step {
-            Some(DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } | DeferralStep::HashUsage) => {
-                Entries::new()
-            }
             Some(DeferralStep::Recall { from, .. }) => {
                 let entries = read(&stream.entries, flow.recallable_from(from).take(ENTRIES_MAX), 0);
                 pace.recalls.stopped_at(flow.recallable_from(from).nth(entries.len()));
                 entries
             }
+            Some(_) => Entries::new(),
             None if has_enough => return Err("the data exceeds maxmemory, or the disk is full"),
             None => {
                 let appended = if is_full { 0 } else { pace.next_round(stream.entries.entries_added) };
@@ -232,7 +230,7 @@ impl Machine {
 
 /// Finds the entries with these ascending IDs, up to the size of a round. However large they are, a round covers twice as
 /// many as were `appended` since the last one.
-fn read(store: &EntryStore, ids: impl Iterator<Item = EntryId>, appended: u64) -> Entries {
+pub(super) fn read(store: &EntryStore, ids: impl Iterator<Item = EntryId>, appended: u64) -> Entries {
     let is_complete = |count: usize, bytes: usize| {
         bytes >= if (count as u64) / 2 < appended { ROUND_BYTES_MAX } else { BYTES_MAX }
     };

@@ -55,6 +55,9 @@ impl Machine {
         epoch: u64,
         step: &DeferralStep,
     ) -> Reply {
+        if let DeferralStep::Skip { .. } | DeferralStep::Expedite { .. } = step {
+            return self.apply_expediting(unit, (key, name), epoch, step);
+        }
         let may_evict = self.rules.has(Rule::DeferredKeys);
         let may_hash = self.rules.has(Rule::HashedUsage);
         let now_ms = unit.now_ms;
@@ -63,10 +66,10 @@ impl Machine {
             DeferralStep::Evict { depth } if may_evict => flow.evict(*depth),
             DeferralStep::Rewind { kept } if may_evict => flow.rewind(*kept),
             DeferralStep::HashUsage if may_hash => flow.hash_usage(),
-            DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } | DeferralStep::HashUsage => {}
             DeferralStep::Recall { from, entries, depth } => {
                 flow.recall(store, (*from, entries), *depth, now_ms)
             }
+            _ => {}
         };
         self.change_queue(unit, key, |stream, _| {
             stream.change_group(name, |store, group| group.change_flow(|flow| apply(store, flow)));

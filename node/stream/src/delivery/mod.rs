@@ -6,6 +6,7 @@
 mod admission;
 mod dead_letter;
 mod deferral;
+mod expedite;
 mod flow;
 mod policy;
 mod records;
@@ -20,8 +21,8 @@ pub use crate::command::{
     Ahead, Bookmark, Cadence, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter,
     JOBS_MAX, JobReceipt, JobRow, JobTopic, JobsHeader, JointRetry, KeyLanes, LaneName, LaneRecord, LastTake,
     Lease, Losses, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota,
-    RetryOptions, SchedulerState, Selection, SelectionChange, SettleAction, TrackedSeries, UNKNOWN_TASK,
-    Xsettle, Xtake,
+    RetryOptions, RetryTerms, SchedulerState, Selection, SelectionChange, SettleAction, TaskName,
+    TrackedSeries, UNKNOWN_TASK, Xsettle, Xtake,
 };
 pub use crate::command::{
     BACKOFF_STEPS_MAX, Cron, DeliveryCommand, DeliveryQuery, FlowRecord, FlowState, FlowTable, KeyRecord,
@@ -38,6 +39,8 @@ pub use crate::leader::{IndexAllowance, IndexForecast, IndexShortage};
 pub use crate::stream::{FlowStats, PolicyStats, RecordStats, SelectionStats};
 pub use admission::{AdmissionPace, DueAdmission};
 pub use dead_letter::DueLetters;
+#[doc(hidden)]
+pub use expedite::JobSearch;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
 #[doc(hidden)]
 pub use release::DueRelease;

@@ -15,6 +15,7 @@
 //!
 //! Job records count as users' data. Their large values move to disk before the pool is needed: see [`super::job_records`].
 
+mod fan_outs;
 mod replays;
 
 use super::memory_limit::MemoryLimit;
@@ -24,8 +25,9 @@ use crate::command::{
 };
 use crate::machine::Machine;
 use crate::reply::{Cause, Refusal, Reply};
-use crate::stream::{Records, Stream};
+use crate::stream::Stream;
 use alloc::vec::Vec;
+use fan_outs::FanOuts;
 use weir_types::Database;
 
 const RESERVE_BYTES_MIN: u64 = 12 << 20;
@@ -39,12 +41,6 @@ const RESULT_LINK_BYTES: u64 = 96;
 /// A stream gets no new deduplication records, timers or job records once it holds this many times the memory that is left. The
 /// stream that holds most is therefore refused first.
 const PROMISED_PER_BYTE_LEFT: u64 = 8;
-/// The same for a commit that submits several jobs. It is higher, so that producers do not stop the workers.
-const FAN_OUT_PER_BYTE_LEFT: u64 = 16;
-/// A stream in which no job was submitted or has ended for this long may be waiting for that commit.
-const STALLED_AFTER_MS: u64 = 10_000;
-/// The same for a stream with many ended records, which can be removed only after 100 s.
-const STALLED_WITH_ENDED_AFTER_MS: u64 = 110_000;
 /// No stream is refused while all promised memory is below this fraction of `maxmemory`.
 const PROMISED_FREELY_DIVISOR: u64 = 16;
 /// Records that take more than this fraction of `maxmemory` are to blame when it runs out.
@@ -379,18 +375,13 @@ impl Budget {
         unapplied_bytes: u64,
     ) -> Option<Shortage> {
         let (mut shortage, mut ahead) = (None, unapplied_bytes);
-        let (mut is_commit, mut new_jobs) = (None, 0);
+        let (mut is_commit, mut fan_outs) = (None, FanOuts::default());
         command.walk(&mut |element, context| {
             let Element::Command(write) = element else { return };
             if let Some((key, job)) = write.submission()
                 && *is_commit.get_or_insert_with(|| command.is_commit())
             {
-                new_jobs += u64::from(!machine.knows_job(context.database, key, &job.id));
-                // A commit that submits one job in place of its own adds nothing in the long run.
-                let stream = stream_at(machine, context.database, key).filter(|_| new_jobs > 1);
-                if stream.is_some_and(|stream| self.refuses_fan_out(stream, unapplied_bytes, machine)) {
-                    shortage = Some(Shortage::JobIds);
-                }
+                fan_outs.add(machine, context.database, key, job);
             } else if self.refuses_promise(context.database, write, machine) {
                 if !*is_commit.get_or_insert_with(|| command.is_commit()) {
                     shortage = Some(if write.submission().is_some() {
@@ -415,6 +406,9 @@ impl Budget {
                 shortage = shortage.or_else(|| request.shortage());
             }
         });
+        if self.refuses_fan_outs(&fan_outs, command, unapplied_bytes, machine) {
+            return Some(Shortage::JobIds);
+        }
         shortage
     }
 
@@ -437,22 +431,6 @@ impl Budget {
     /// Whether records of this size are to blame when memory runs out.
     pub(super) fn is_to_blame(&self, bytes: u64) -> bool {
         bytes > self.memory.bytes_max / BLAMED_DIVISOR
-    }
-
-    /// Whether a commit must wait with its submissions, either because other jobs of the stream are freeing memory, or
-    /// because it would take the last of it from other clients. Earlier writes may add `unapplied_bytes`.
-    fn refuses_fan_out(&self, stream: &Stream, unapplied_bytes: u64, machine: &Machine) -> bool {
-        let (weight, room) = (self.promised_weight(stream, machine), self.room(machine));
-        let is_short = weight > self.memory.bytes_max / PROMISED_FREELY_DIVISOR
-            && weight / FAN_OUT_PER_BYTE_LEFT > room.unwrap_or(0).saturating_sub(unapplied_bytes);
-        let is_freeing = |records: &Records| {
-            let has_ended = records.ended_bytes().saturating_sub(records.rerun_bytes()) > self.ended_share();
-            let patience_ms = if has_ended { STALLED_WITH_ENDED_AFTER_MS } else { STALLED_AFTER_MS };
-            records
-                .last_progress_ms()
-                .is_some_and(|at_ms| machine.last_stamp_ms() < at_ms.saturating_add(patience_ms))
-        };
-        is_short && (room.is_some() && self.is_to_blame(weight) || stream.records().is_some_and(is_freeing))
     }
 
     /// Whether `write` would add a deduplication record, a timer or a job record to a stream that holds too many.
@@ -518,7 +496,7 @@ impl Budget {
     }
 }
 
-pub(super) fn stream_at<'a>(machine: &'a Machine, database: Database, key: &[u8]) -> Option<&'a Stream> {
+pub(crate) fn stream_at<'a>(machine: &'a Machine, database: Database, key: &[u8]) -> Option<&'a Stream> {
     machine.keyspace.database(database)?.get(key)?.stream()
 }
 

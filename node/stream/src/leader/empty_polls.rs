@@ -1,6 +1,6 @@
 //! Recognizes the group reads and pops that would find nothing, and so need no log entry. See ADR 0004.
 
-use crate::command::{Command, Key, ListEdit, Rule, SortedSetEdit, Xreadgroup, Xtake};
+use crate::command::{Command, Key, ListEdit, Rule, SortedSetEdit, TaskName, Xreadgroup, Xtake};
 use crate::machine::Machine;
 use weir_types::Database;
 
@@ -16,7 +16,7 @@ impl Machine {
                 let suspects = take.and_then(|(_, suspects)| suspects);
                 self.rules.has(Rule::UnloggedEmptyPolls)
                     && !read.woken
-                    && take.is_none_or(|(take, _)| self.is_new_take(database, take))
+                    && take.is_none_or(|(take, _)| self.is_new_take(database, take, command.known_tasks()))
                     && (suspects.is_none() || self.rules.has(Rule::Suspects))
                     && read.keys.iter().all(|(key, from)| {
                         from.is_new() && self.is_idle_group(now_ms, (database, key), read, claim, suspects)
@@ -30,13 +30,14 @@ impl Machine {
             && self.foreign_slot(|visit| command.visit(Database::ZERO, visit)).is_none()
     }
 
-    /// Whether `take` is valid, and does not repeat a token under which jobs are still held.
-    fn is_new_take(&self, database: Database, take: &Xtake) -> bool {
+    /// Whether `take` is valid, does not repeat a token under which jobs are still held, and finds no job set aside.
+    fn is_new_take(&self, database: Database, take: &Xtake, known: Option<&[TaskName]>) -> bool {
         let group_at =
             |key: &Key| self.keyspace.database(database)?.get(key)?.stream()?.groups.get(&take.read.group);
         take.read.keys.iter().filter_map(|(key, _)| group_at(key)).all(|group| {
             self.rules.has(Rule::JobReceipts)
                 && group.lease_ms().is_some()
+                && !group.has_jobs_aside(known)
                 && group.held_under(&take.read.consumer, take.token.as_deref()).is_empty()
         })
     }

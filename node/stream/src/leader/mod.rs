@@ -17,6 +17,7 @@ mod quotas;
 mod trial;
 
 pub use blocked::Ready;
+pub(crate) use budget::stream_at;
 pub use budget::{Budget, Shortage};
 pub use consumption::DeliveryLimits;
 pub use index_forecast::IndexForecast;

@@ -26,7 +26,7 @@ impl Rules {
         self.require(Rule::JobReceipts)?;
         match action {
             SettleAction::Unstarted => self.require(Rule::RefundsRates),
-            SettleAction::Together { .. } => self.require(Rule::RetryOptions),
+            action if action.has_terms() => self.require(Rule::RetryOptions),
             _ => Ok(()),
         }
     }

@@ -36,9 +36,9 @@ frozen! {
     JobRelation: Unique Debounce After;
     RecordQuery: Jobs Summary List;
     JobList: Scheduled Blocked Ended;
-    SettleAction: Done Fail Fatal Silent Renew Unstarted Together;
+    SettleAction: Done Fail Fatal Silent Renew Unstarted FailWith SilentWith UnstartedWith;
     JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect Follows Joint
-        JointSuccesses;
+        JointSuccesses Attempts Aside;
     JointRetry: Limited Running Expired Postponed Fixed;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
         KeyRate PriorityField PriorityRatio Filter JitterPercent WidenOnly Narrow;
@@ -46,7 +46,7 @@ frozen! {
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
         SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index Replay
         SetOptions SetQuota Deferral Records;
-    DeferralStep: Evict Recall Rewind HashUsage;
+    DeferralStep: Evict Recall Rewind HashUsage Skip Expedite;
     DeferredRecord: Ids Bookmarks UnplacedFrom;
     Rules: Original Corrected Level8 Level9 Level10;
     DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry SeriesByToken Records;

@@ -21,6 +21,7 @@ use crate::{
     cluster::{Limits, tls},
     faults::{self, Cut, Fault, Who},
     workload::BLOCK_ENTRIES_MAX,
+    workload::FanOuts,
     world::{
         Loss,
         conditions::{KIB, MIB},
@@ -74,6 +75,7 @@ pub(super) static ALL: &[&Environment] = &[
     &UNEVEN_SHARDS,
     &FULL_MOVES,
     &MANY_STREAMS,
+    &FAN_OUTS,
 ];
 
 /// For an environment whose checks hold only for its own clients and faults.
@@ -223,6 +225,21 @@ const fn bad_day() -> Environment {
 pub(super) static BAD_DAY: Environment = bad_day();
 /// Only a queue that has the memory to itself gets sparse blocks.
 static BAD_DAY_ALONE: Environment = bad_day().weight(20).excludes(&[Traffic]);
+
+/// The records of a third of the jobs fill the memory, and the other parents exceed the quota.
+pub(super) static FAN_OUTS: Environment = environment(3, |plan, rng| {
+    let (maxmemory, reserve_bytes) = (rng.random_range(64..96) * KIB, rng.random_range(48..80) * KIB);
+    plan.limits = Some(Limits { maxmemory, reserve_bytes, disk_bytes: 64 * MIB });
+    let (parents, children) = (rng.random_range(250..350), rng.random_range(4..12));
+    plan.crowd.fan_outs =
+        Some(FanOuts { parents, children, is_indexed: rng.random_bool(0.75), has_keys: rng.random() });
+    (plan.crowd.patience_ms_max, plan.keys_per_shard) = (Some(1000), 1);
+    plan.set("stream-node-max-entries", rng.random_range(12..=24));
+    plan.set("snapshot-log-bytes", pick(rng, &[32 * KIB, 128 * KIB]));
+})
+.shards(1..=2)
+.brings(&[LittleMemory])
+.excludes(&[Traffic, Operator, FullDisk, LostNode, SmallLimits]);
 
 /// Nodes hold different sets of shards, which grow at different rates until memory runs out. There are no faults, because
 /// a node that has been away may exceed its limit.

@@ -22,10 +22,10 @@ use super::{
     replies::{conclude, unexpected},
 };
 
-const GROUP: &str = "work";
+pub(super) const GROUP: &str = "work";
 const LEASE_MS: u64 = 400;
 /// How long a client waits for a reply, including the timeout of a blocking take.
-const PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const PATIENCE: Duration = Duration::from_millis(500);
 
 /// What the clients of the queue share.
 struct Queue {
@@ -73,7 +73,7 @@ pub(super) async fn run(mut clients: [Worker; 5], day: BadDay) {
 }
 
 /// Makes one attempt at a command without long arguments.
-async fn attempt(me: &mut Worker, key: &str, line: &str) -> Option<Value> {
+pub(super) async fn attempt(me: &mut Worker, key: &str, line: &str) -> Option<Value> {
     let fate = me.client.attempt(key, &command(line)).await;
     conclude(me, line, fate).await
 }
@@ -87,7 +87,7 @@ async fn insist(me: &mut Worker, key: &str, line: &str) {
 }
 
 /// Creates a queue as the libraries do, with further `options` in its policy.
-async fn create_queue(me: &mut Worker, key: &str, options: &str) {
+pub(super) async fn create_queue(me: &mut Worker, key: &str, options: &str) {
     insist(me, key, &format!("XGROUP CREATE {key} {GROUP} 0 MKSTREAM")).await;
     insist(me, key, &format!("XCFGSET {key} RETAIN-UNACKED yes")).await;
     insist(me, key, &format!("XGROUP POLICY {key} {GROUP} ACKWAIT {LEASE_MS} {options}")).await;

@@ -183,9 +183,7 @@ impl Command {
     pub(super) fn own_format(&self) -> Format {
         match self {
             Command::Delivery(command) => command.format(),
-            Command::Xsettle(settle) | Command::XsettleNoting { settle, .. }
-                if matches!(settle.action, SettleAction::Together { .. }) =>
-            {
+            Command::Xsettle(settle) | Command::XsettleNoting { settle, .. } if settle.action.has_terms() => {
                 Format::Level10
             }
             Command::Xsettle(settle) if settle.action == SettleAction::Unstarted => Format::Level9,
@@ -288,7 +286,8 @@ impl Command {
             | Command::XtakeWithin { take, .. }
             | Command::XtakeWithRetries { take, .. } => {
                 let names = [&take.read.group, &take.read.consumer].into_iter().chain(&take.token);
-                Cost { deliveries: 1, ..Cost::plain(strings(names)).consuming(true) }
+                let tasks = self.known_tasks().map_or(0, size_of_val);
+                Cost { deliveries: 1, ..Cost::plain(strings(names) + tasks).consuming(true) }
             }
             Command::Xsettle(settle) => {
                 Cost::plain(settle.group.len() + strings(&settle.error) + size_of_val(&settle.receipts[..]))
@@ -431,7 +430,7 @@ impl Command {
             // A retry that is due at once goes to a blocked worker, not to the next take of the one that has just failed.
             Command::Xsettle(settle) | Command::XsettleNoting { settle, .. }
                 if matches!(
-                    (settle.action.split().0, settle.delay_ms),
+                    (settle.action.plain(), settle.delay_ms),
                     (SettleAction::Fail | SettleAction::Silent | SettleAction::Unstarted, None | Some(0))
                 ) =>
             {

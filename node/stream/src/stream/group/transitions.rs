@@ -74,12 +74,12 @@ impl Group {
     /// old order. The entries keep their ordering keys, receipts and error texts.
     pub(crate) fn release_again(
         &mut self,
-        select: impl Fn(Place, u64) -> bool,
+        select: impl Fn(&Group, EntryId, Place, u64) -> bool,
         release: impl Fn(&mut Group, EntryId, Place, u64),
     ) {
         let rows = self.pending.released_from(Place::FIRST).filter_map(|(place, id)| {
             let deliveries = self.pending.get(id)?.deliveries;
-            select(place, deliveries).then_some((id, place, deliveries))
+            select(self, id, place, deliveries).then_some((id, place, deliveries))
         });
         let rows = Vec::from_iter(rows);
         self.remove_only_rows(rows.iter().map(|(id, ..)| *id));
@@ -261,6 +261,7 @@ impl Group {
         self.timed_out.remove(&id);
         let Some(jobs) = &mut self.jobs else { return };
         jobs.runs.cut(id);
+        jobs.tasks.set_aside(id, None);
         if row.is_released() {
             return jobs.note_released(id);
         }

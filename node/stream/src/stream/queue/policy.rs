@@ -76,9 +76,18 @@ impl Group {
         self.room_beside(self.pending().len() - self.pending().released())
     }
 
+    /// How many more pending entries MAXPENDING allows.
+    pub(crate) fn room_under_max_pending(&self) -> u64 {
+        self.max_pending_left(self.pending().len())
+    }
+
     fn room_beside(&self, taken: u64) -> u64 {
+        self.max_pending_left(taken).min(self.allowance())
+    }
+
+    fn max_pending_left(&self, taken: u64) -> u64 {
         let bound = self.policy().map(|policy| policy.max_pending).filter(|bound| *bound > 0);
-        bound.map_or(u64::MAX, |bound| bound.saturating_sub(taken)).min(self.allowance())
+        bound.map_or(u64::MAX, |bound| bound.saturating_sub(taken))
     }
 
     pub(crate) fn change_policy(&mut self, change: &PolicyChange, now_ms: u64) {

@@ -1,18 +1,21 @@
 //! Decides when a failed attempt is retried, and when a job has no attempts left. `pending/place.rs` encodes the result.
 //!
-//! Invariant: under a policy, a released row is exhausted exactly if it has failed with FATAL or has reached MAXDELIVER.
+//! Invariant: under a policy, a released row is exhausted exactly if it has failed with FATAL or has reached MAXDELIVER or its
+//! own limit.
 //!
 //! A row whose cause is a timeout or the removal of its consumer is a *suspect*: its job may have crashed its worker.
 
 mod validate;
 
-use crate::command::{NackMode, Rule, Rules, SettleAction, Xnack};
+use crate::command::{NackMode, RetryTerms, Rule, Rules, SettleAction, Xnack};
 use crate::stream::{Attempt, Cause, DELIVERIES_MAX, EntryStore, Group, Holder, PendingRow, Place, Schedule};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
 /// When a job is due that was returned without having started. It has had its turn, and so goes ahead of the other retries.
 const UNSTARTED_DUE_MS: u64 = 0;
+/// The delay of a job that is set aside without DELAY. It is part of format level 10.
+const ASIDE_MS: u64 = 600_000;
 
 /// What a claim does to the delivery count.
 #[derive(Clone, Copy, PartialEq)]
@@ -52,8 +55,7 @@ impl Group {
 
     fn release_with(&mut self, id: EntryId, failure: Failure, retry: Schedule) {
         let Failure { deliveries, cause, at_ms } = failure;
-        let is_spent =
-            cause == Cause::Fatal || self.policy().is_some_and(|policy| policy.is_spent(deliveries));
+        let is_spent = cause == Cause::Fatal || self.is_spent(id, deliveries);
         let schedule = if is_spent { Schedule::Exhausted { since_ms: at_ms } } else { retry };
         self.release(id, self.pending().place_for(schedule, cause), deliveries);
     }
@@ -69,7 +71,7 @@ impl Group {
     }
 
     /// Gives a released entry another schedule.
-    fn reschedule(&mut self, id: EntryId, retry: Schedule, now_ms: u64) {
+    pub(super) fn reschedule(&mut self, id: EntryId, retry: Schedule, now_ms: u64) {
         if let Some(row) = self.pending().get(id)
             && let Some(place) = row.place()
         {
@@ -158,7 +160,7 @@ impl Group {
     /// Whether the next attempt of a pending entry would be its last.
     pub(crate) fn awaits_last_attempt(&self, id: EntryId) -> bool {
         let attempts = self.pending().get(id).map_or(0, |row| row.deliveries);
-        self.policy().is_some_and(|policy| policy.is_spent(attempts.saturating_add(1)))
+        self.is_spent(id, attempts.saturating_add(1))
     }
 
     /// Returns whether a claim may take the row. If the delivery would exceed MAXDELIVER, marks the idle entry as
@@ -172,12 +174,14 @@ impl Group {
         claim: Claim,
     ) -> bool {
         let is_idle = row.is_idle(now_ms, min_idle_ms) && self.predecessor_of(id).is_none();
-        let Some(policy) = self.policy() else { return is_idle };
+        if self.policy.is_none() {
+            return is_idle;
+        }
         match row.place() {
             Some(place) if place.is_exhausted() => claim == Claim::SetsCount,
             Some(place) if place.is_parked() && self.schedules_retries() => true,
             Some(place) => min_idle_ms == 0 || place.due_ms().is_some_and(|due_ms| due_ms <= now_ms),
-            None if is_idle && claim == Claim::Delivers && policy.is_spent(row.deliveries) => {
+            None if is_idle && claim == Claim::Delivers && self.is_spent(id, row.deliveries) => {
                 self.retry_at_once(
                     id,
                     Failure { deliveries: row.deliveries, cause: Cause::Timeout, at_ms: now_ms },
@@ -355,7 +359,8 @@ impl Group {
         let attempt = self.leased_attempt(id, row);
         let is_scheduled = row.place().is_some_and(|place| delay_ms.is_none() || place.is_exhausted());
         let keeps_turn = rules.has(Rule::ParkedInOrder) && self.schedules_retries();
-        let (action, batch) = action.split();
+        let (action, RetryTerms { batch, task, .. }) = action.split();
+        let delay_ms = delay_ms.or_else(|| task.map(|_| ASIDE_MS));
         let (deliveries, cause, due_ms) = match action {
             SettleAction::Unstarted if keeps_turn => {
                 (attempt.saturating_sub(1), self.silent_cause(id), UNSTARTED_DUE_MS)
@@ -383,7 +388,15 @@ impl Group {
         } else if !self.withdraw_if_gone(entries, id) {
             let due_ms = delay_ms.map_or(due_ms, |ms| after(now_ms, ms));
             self.retry_at(id, Failure { deliveries, cause, at_ms: now_ms }, due_ms);
+            if let Some(task) = task {
+                self.set_aside(id, task);
+            }
         }
+    }
+
+    /// Makes a waiting job pending as one that was returned unstarted, so that it goes first.
+    pub(super) fn release_ahead(&mut self, id: EntryId, now_ms: u64) {
+        self.retry_at(id, Failure { deliveries: 0, cause: Cause::Nack, at_ms: now_ms }, UNSTARTED_DUE_MS);
     }
 
     /// The cause after an attempt that does not count, and so leaves a suspect a suspect. Call it before the lease ends.
@@ -394,7 +407,7 @@ impl Group {
     /// When a group gets a policy, makes its already released rows due at once, in their existing order.
     pub(super) fn enter_policy(&mut self) {
         self.release_again(
-            |_, _| true,
+            |_, _, _, _| true,
             |group, id, _, deliveries| {
                 let cause = if deliveries == DELIVERIES_MAX { Cause::Fatal } else { Cause::Nack };
                 group.retry_at_once(id, Failure { deliveries, cause, at_ms: 0 });
@@ -407,16 +420,18 @@ impl Group {
         self.forget_timeouts();
         self.set_quota(None);
         self.release_again(
-            |place, _| place.is_exhausted(),
+            |_, _, place, _| place.is_exhausted(),
             |group, id, place, deliveries| group.release_without_policy(id, deliveries, place.cause()),
         );
     }
 
     /// Exhausts or revives released rows after MAXDELIVER has changed.
     pub(super) fn apply_max_deliver(&mut self, now_ms: u64) {
-        let Some(policy) = self.policy().cloned() else { return };
-        let is_misplaced = |place: Place, deliveries: u64| {
-            place.is_exhausted() != (place.cause() == Cause::Fatal || policy.is_spent(deliveries))
+        if self.policy.is_none() {
+            return;
+        }
+        let is_misplaced = |group: &Group, id: EntryId, place: Place, deliveries: u64| {
+            place.is_exhausted() != (place.cause() == Cause::Fatal || group.is_spent(id, deliveries))
         };
         self.release_again(is_misplaced, |group, id, place, deliveries| {
             group.retry_at_once(id, Failure { deliveries, cause: place.cause(), at_ms: now_ms });

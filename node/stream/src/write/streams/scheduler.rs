@@ -156,7 +156,7 @@ impl Progress<'_> {
                 break;
             }
             // An entry without attempts left is exhausted below, and takes no room.
-            if !group.policy().is_some_and(|policy| policy.is_spent(row.deliveries)) {
+            if !group.is_spent(id, row.deliveries) {
                 self.left -= 1;
                 self.budget.spend(self.payloads.entry(self.entries, id).as_ref());
             }

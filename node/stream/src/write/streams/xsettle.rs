@@ -118,7 +118,7 @@ fn report(unit: &mut Unit, settle: &Xsettle, verdicts: &[Verdict]) -> QueueChang
         let pairs = settle.receipts.iter().zip(verdicts);
         pairs.filter(|(_, verdict)| **verdict == Verdict::Ok).map(|(receipt, _)| receipt)
     };
-    if matches!(settle.action.split().0, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal) {
+    if matches!(settle.action.plain(), SettleAction::Done | SettleAction::Fail | SettleAction::Fatal) {
         let starts_ms = accepted().map(|receipt| receipt.taken_ms());
         unit.time_jobs(&settle.key, &settle.group, JobPhase::Running, starts_ms);
     }

@@ -3,7 +3,7 @@
 use super::ahead::AheadTake;
 use super::queue_change::QueueChange;
 use super::scheduler::{Delivered, ReadOptions, Scheduler};
-use crate::command::{Ahead, GroupReadId, Key, ReadLimits, RetryOptions, Rule, Rules, Xtake};
+use crate::command::{Ahead, GroupReadId, Key, ReadLimits, RetryOptions, Rule, Rules, TaskName, Xtake};
 use crate::machine::{JobPhase, Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, JobHead, Refusal, Reply};
@@ -17,12 +17,13 @@ const WAIT_MS_MAX: u64 = 365 * 86_400_000;
 const NO_ACKWAIT: &str = "ERR XTAKE needs a group with ACKWAIT, which is the length of a lease: set it with \
                           XGROUP POLICY key group ACKWAIT 30s";
 
-/// SUSPECTS, AHEAD and RUN, and RETRIES and TOGETHER.
+/// SUSPECTS, AHEAD and RUN, RETRIES and TOGETHER, and TASKS.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct TakeOptions {
+pub(crate) struct TakeOptions<'a> {
     pub(crate) suspects: Option<u64>,
     pub(crate) ahead: Option<Ahead>,
     pub(crate) retries: RetryOptions,
+    pub(crate) tasks: Option<&'a [TaskName]>,
 }
 
 impl Machine {
@@ -30,17 +31,22 @@ impl Machine {
         &mut self,
         unit: &mut Unit,
         take: &Xtake,
-        options: TakeOptions,
+        options: TakeOptions<'_>,
     ) -> Result<Reply, Refusal> {
         let read = &take.read;
         let [(key, _)] = &read.keys[..] else { return Ok(Reply::NilArray) };
         let (stream, group) = self.group(key, &read.group)?;
         let lease_ms = group.lease_ms().ok_or_else(|| Refusal::Text(NO_ACKWAIT.into()))?;
-        let has_records = stream.records().is_some();
+        let (has_records, has_jobs_aside) = (stream.records().is_some(), group.has_jobs_aside(options.tasks));
         if has_records && !self.expire_jobs(unit, key, &read.group) {
             return Ok(Reply::NilArray);
         }
-        let list = self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take, options));
+        let list = self.take_again(unit, key, take).or_else(|| {
+            if has_jobs_aside {
+                self.end_delays(unit, key, take, options.tasks);
+            }
+            self.take_new(unit, key, take, options)
+        });
         if has_records {
             // The records follow the renewals of a repeated take, and the reply shows them.
             self.update_queue(unit, key, QueueChange::ATTEMPTS);
@@ -95,14 +101,23 @@ impl Machine {
         })?
     }
 
+    /// Makes as many jobs due as the take asks for, among those that are set aside for its tasks.
+    fn end_delays(&mut self, unit: &mut Unit, key: &Key, take: &Xtake, known: Option<&[TaskName]>) {
+        self.change_group(unit, key, &take.read.group, |_, group, unit| {
+            group.end_delays(known, take.read.count.unwrap_or(1), unit.now_ms);
+            unit.wake(key);
+            ((), QueueChange::ATTEMPTS)
+        });
+    }
+
     fn take_new(
         &mut self,
         unit: &mut Unit,
         key: &Key,
         take: &Xtake,
-        options: TakeOptions,
+        options: TakeOptions<'_>,
     ) -> Option<Entries> {
-        let TakeOptions { suspects, ahead, retries } = options;
+        let TakeOptions { suspects, ahead, retries, .. } = options;
         let options = ReadOptions {
             suspects,
             retries,

@@ -220,6 +220,7 @@ impl Run {
                     && let DeliveryCommand::Deferral { step, .. } = &mut **command
                 {
                     match step {
+                        DeferralStep::Skip { .. } | DeferralStep::Expedite { .. } => unreachable!(),
                         DeferralStep::Evict { depth } if random.below(2) == 0 => *depth = 1,
                         DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } => {
                             *step = DeferralStep::Rewind { kept: random.below(150) }

@@ -15,6 +15,7 @@ pub(crate) mod records;
 mod replays;
 mod runs;
 mod suspects;
+mod tasks;
 mod timing;
 
 use super::{ack_wait, command, set_options, set_policy, values};
@@ -55,12 +56,26 @@ pub(super) fn with_ahead(take: Command, extra: u64, run: u64) -> Command {
 pub(super) fn with_retries(take: Command, retries: RetryOptions) -> Command {
     match take {
         take if retries == RetryOptions::default() => take,
-        Command::Xtake(take) => Command::XtakeWithRetries { take, suspects: u64::MAX, ahead: None, retries },
+        Command::Xtake(take) => {
+            Command::XtakeWithRetries { take, suspects: u64::MAX, ahead: None, retries, tasks: None }
+        }
         Command::XtakeWithin { take, suspects, ahead } => {
-            Command::XtakeWithRetries { take, suspects, ahead, retries }
+            Command::XtakeWithRetries { take, suspects, ahead, retries, tasks: None }
         }
         other => panic!("{other:?}"),
     }
+}
+
+/// Adds TASKS to an XTAKE.
+pub(super) fn with_tasks(take: Command, names: &str) -> Command {
+    let tasks = Some(names.split_whitespace().map(|name| TaskName::of(name.as_bytes())).collect());
+    let (take, suspects, ahead, retries) = match take {
+        Command::Xtake(take) => (take, u64::MAX, None, RetryOptions::default()),
+        Command::XtakeWithin { take, suspects, ahead } => (take, suspects, ahead, RetryOptions::default()),
+        Command::XtakeWithRetries { take, suspects, ahead, retries, .. } => (take, suspects, ahead, retries),
+        other => panic!("{other:?}"),
+    };
+    Command::XtakeWithRetries { take, suspects, ahead, retries, tasks }
 }
 
 fn alternating(take: Command) -> Command {

@@ -231,8 +231,22 @@ impl Group {
         }
     }
 
-    /// Moves the cursor to the next entry, `id`, and queues it unless the filter rejects it. After XGROUP SETID the
-    /// entry may already be pending. It is then not queued again, and keeps its delivery count.
+    /// Moves the cursor to the next entry, `id`, and returns whether that now has to wait for its delivery. It does not if the
+    /// filter rejects it. After XGROUP SETID it may also be pending already, and then keeps its delivery count.
+    #[inline(always)]
+    pub(super) fn accept_next(&mut self, entries: &EntryStore, id: EntryId, matches_filter: bool) -> bool {
+        self.advance(entries, id);
+        let Some((flow, _)) = self.flow_with_rows().filter(|(_, rows)| rows.get(id).is_none()) else {
+            return false;
+        };
+        if !matches_filter {
+            flow.scheduler.iter_mut().for_each(|state| state.filtered = state.filtered.saturating_add(1));
+            self.note_index_change(id);
+        }
+        matches_filter
+    }
+
+    /// Queues the next entry, `id`, if the group [accepts](Group::accept_next) it.
     ///
     /// If its lane has a bookmark, the entry is added to `deferred` instead, for the caller to pass to [`Group::defer`].
     fn enqueue(
@@ -244,15 +258,8 @@ impl Group {
         deferred: &mut Vec<EntryId>,
     ) {
         let cursor = self.last_delivered_id;
-        self.advance(entries, id);
-        let Some((flow, rows)) = self.flow_with_rows().filter(|(_, rows)| rows.get(id).is_none()) else {
-            return;
-        };
-        if !placed.matches {
-            flow.scheduler.iter_mut().for_each(|state| state.filtered = state.filtered.saturating_add(1));
-            self.note_index_change(id);
-            return;
-        }
+        let is_accepted = self.accept_next(entries, id, placed.matches);
+        let Some((flow, rows)) = self.flow_with_rows().filter(|_| is_accepted) else { return };
         if flow.undelivered() == 0 {
             flow.state.delivered_id = cursor;
         }

@@ -79,6 +79,17 @@ impl Flow {
         own.map(|(_, mark)| mark.count.min(self.deferred())).sum()
     }
 
+    /// Whether `later` is known to wait for `entry`, because both have the same ordered key. If it is deferred, that is known
+    /// only of the last entry of the lane.
+    pub(crate) fn holds_back(&self, entry: EntryId, later: EntryId) -> bool {
+        let gate = self.tag_of(entry).and_then(|tag| self.gate(tag.key)).filter(|gate| gate.is_ordered());
+        gate.is_some_and(|gate| {
+            let bookmark = self.deferred.bookmarks.get(&lane_name(1, gate.key.name.get(), Level::DEFAULT));
+            self.tag_of(later).is_some_and(|tag| tag.key == gate.number)
+                || bookmark.is_some_and(|mark| mark.last == later)
+        })
+    }
+
     fn lane_for(&self, placed: &Placement<impl AsRef<[u8]>>) -> LaneName {
         lane_name(self.state.limits.per_key, placed.key.as_ref().map(AsRef::as_ref), level_of(placed))
     }

@@ -443,12 +443,12 @@ impl Group {
         self.drop_unused_flow();
     }
 
-    fn drop_unused_flow(&mut self) {
+    pub(super) fn drop_unused_flow(&mut self) {
         self.flow.take_if(|flow| flow.is_unused());
     }
 
     /// Returns the group's flow control under `rules`, and creates it if necessary.
-    fn flow_under(&mut self, rules: Rules) -> &mut Flow {
+    pub(super) fn flow_under(&mut self, rules: Rules) -> &mut Flow {
         let flow = self.flow.get_or_insert_default();
         if rules.has(Rule::FairScheduler) {
             flow.convert();

@@ -9,6 +9,7 @@
 //! | `group` | connects flow control to the group's cursor and pending list |
 //! | `admission`, `placement` | read the fields of entries, and put the entries into their lanes |
 //! | `deferred`, `eviction` | keep the ends of long lanes out of the index while memory is short |
+//! | `expedite` | lets entries pass the fan-outs that wait for memory |
 //! | `turns` | chooses the next entry |
 //! | `followers` | chooses the further entries of runs |
 //! | `rates` | everything that depends on time |
@@ -29,6 +30,7 @@ mod bulk;
 mod deferred;
 mod downgrade;
 mod eviction;
+mod expedite;
 mod followers;
 mod gate;
 mod group;

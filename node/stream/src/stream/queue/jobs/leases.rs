@@ -204,6 +204,9 @@ impl Group {
         if self.is_early(settle, receipt.id) && self.is_live(receipt) {
             return Verdict::Early;
         }
+        if settle.action != SettleAction::Done && self.is_live(receipt) {
+            self.learn_attempts(receipt.id, settle.action);
+        }
         let quota = self.quota_for_error(receipt.id, settle.action);
         let (Some((lease, row)), Some(jobs)) = (self.live(receipt), &mut self.jobs) else {
             return if self.was_settled(receipt, settle.action) { Verdict::Repeat } else { Verdict::Stale };
@@ -219,7 +222,7 @@ impl Group {
         }
         // After a renewal or a timeout, the row no longer has the time under which the delivery was counted.
         // The fences of a large take run ahead of the clock.
-        if settle.action == SettleAction::Unstarted
+        if settle.action.plain() == SettleAction::Unstarted
             && let Some(delivered_ms) = row.delivered_ms().filter(|at_ms| *at_ms <= receipt.taken_ms())
             && let Some(flow) = self.flow.as_deref_mut()
         {

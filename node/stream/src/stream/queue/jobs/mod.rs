@@ -5,6 +5,7 @@
 //! | `leases` | issues receipts, and applies XSETTLE to them |
 //! | `runs` | keeps the order among the leases of one ordering key |
 //! | `joint` | lets jobs that failed together run together, and splits them after further failures |
+//! | `tasks` | holds jobs' own limits on attempts, and the jobs that wait for a worker with their task |
 //! | `ages` | derives the start of an attempt from its receipt |
 //! | `settled` | remembers the settled receipts for a while |
 //! | `payloads` | holds the contents of replayed entries |
@@ -24,6 +25,7 @@ mod quota;
 mod rows;
 mod runs;
 mod settled;
+mod tasks;
 mod validate;
 
 pub(crate) use leases::Verdict;
@@ -39,12 +41,13 @@ use errors::Errors;
 use options::Options;
 use runs::Runs;
 use settled::Settled;
+use tasks::Tasks;
 use twox_hash::XxHash3_64;
 use weir_types::EntryId;
 
 /// The job state of a group. It is created by the first XTAKE, JITTER, option, replay, quota or loss.
 ///
-/// Invariant: an entry with a lease, a joint retry, an error text or a payload is pending.
+/// Invariant: an entry with a lease, a joint retry, a row in `tasks`, an error text or a payload is pending.
 #[derive(Clone, Default)]
 pub(crate) struct Jobs {
     header: JobsHeader,
@@ -55,6 +58,7 @@ pub(crate) struct Jobs {
     /// How many jobs with a limit in `joint` have succeeded since one last failed.
     joint_successes: u32,
     pub(crate) runs: Runs,
+    pub(crate) tasks: Tasks,
     errors: Errors,
     quota: Option<Quota>,
     losses: Losses,
@@ -80,6 +84,7 @@ impl Jobs {
         let tables = size_of::<Jobs>() + leases * LEASE + values * VALUE;
         tables as u64
             + self.runs.memory_bytes()
+            + self.tasks.memory_bytes()
             + self.take_bytes
             + self.payload_bytes
             + self.errors.memory_bytes()
@@ -101,6 +106,7 @@ impl Jobs {
             self.set_joint(id, None);
         }
         self.runs.unlink(id);
+        self.tasks.forget(id);
         self.errors.set(id, None);
         self.set_payload(id, None);
     }

@@ -54,8 +54,7 @@ impl Group {
     /// The quota for the error text of an entry whose attempt ends with `action`.
     pub(super) fn quota_for_error(&self, id: EntryId, action: SettleAction) -> Option<Quota> {
         let quota = *self.quota()?;
-        let is_last =
-            action == SettleAction::Fatal || self.policy()?.is_spent(self.pending().get(id)?.deliveries);
+        let is_last = action == SettleAction::Fatal || self.is_spent(id, self.pending().get(id)?.deliveries);
         Some(if is_last { self.with_room_for_letters(quota, 1) } else { quota })
     }
 

@@ -26,6 +26,8 @@ fn key_of(row: &JobRow) -> Tuple {
         | JobRow::Payload(id, _)
         | JobRow::Suspect(id, _)
         | JobRow::Joint(id, _)
+        | JobRow::Attempts(id, _)
+        | JobRow::Aside(id, _)
         | JobRow::Follows(id, _) => [id.ms, id.seq, 0],
         JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
         JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
@@ -75,6 +77,8 @@ impl Jobs {
                 let successes = (self.joint_successes > 0).then_some(self.joint_successes);
                 Box::new(successes.map(JobRow::JointSuccesses).into_iter())
             }
+            14 => Box::new(self.tasks.attempts_from(id)),
+            15 => Box::new(self.tasks.aside_from(id)),
             _ => return None,
         })
     }
@@ -113,6 +117,7 @@ impl Jobs {
                 (old.map_or(0, |old| old.joint_successes) != self.joint_successes)
                     .then_some(JobRow::JointSuccesses(self.joint_successes)),
             )
+            .chain(self.tasks.changes(old.map(|old| &old.tasks)))
     }
 }
 
@@ -177,6 +182,9 @@ impl Group {
                 }
                 JobRow::Joint(id, joint) => jobs.set_joint(*id, *joint),
                 JobRow::JointSuccesses(count) => jobs.joint_successes = *count,
+                JobRow::Attempts(_, Some(0)) => return None,
+                JobRow::Attempts(id, attempts) => jobs.tasks.set_attempts(*id, *attempts),
+                JobRow::Aside(id, task) => jobs.tasks.set_aside(*id, *task),
                 JobRow::Error(id, text) => jobs.errors.set(*id, text.as_deref()),
                 JobRow::Payload(id, fields) => jobs.set_payload(*id, fields.as_deref()),
                 JobRow::LastTake(consumer, take) => jobs.set_last_take(*consumer, take.clone()),

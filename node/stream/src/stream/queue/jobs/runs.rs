@@ -105,8 +105,9 @@ impl Group {
     /// Whether `settle` must wait for the predecessor of `id`. Only a renewal and a plain return need not.
     pub(super) fn is_early(&self, settle: &Xsettle, id: EntryId) -> bool {
         let is_result =
-            matches!(settle.action.split().0, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal);
-        (is_result || settle.guard || settle.delay_ms.is_some()) && self.predecessor_of(id).is_some()
+            matches!(settle.action.plain(), SettleAction::Done | SettleAction::Fail | SettleAction::Fatal);
+        let postpones = settle.delay_ms.is_some() || settle.action.split().1.task.is_some();
+        (is_result || settle.guard || postpones) && self.predecessor_of(id).is_some()
     }
 
     /// Whether any receipt would be [early](Group::is_early) in its turn. They must all be live.

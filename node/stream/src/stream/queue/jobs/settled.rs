@@ -26,9 +26,12 @@ pub(super) struct Settled {
 fn row_of(receipt: JobReceipt, action: SettleAction) -> Option<Tuple> {
     let code = match action {
         SettleAction::Done => 0,
-        SettleAction::Fail | SettleAction::Together { is_silent: false, .. } => 1,
+        SettleAction::Fail | SettleAction::FailWith(_) => 1,
         SettleAction::Fatal => 2,
-        SettleAction::Silent | SettleAction::Unstarted | SettleAction::Together { is_silent: true, .. } => 3,
+        SettleAction::Silent
+        | SettleAction::Unstarted
+        | SettleAction::SilentWith(_)
+        | SettleAction::UnstartedWith(_) => 3,
         SettleAction::Renew => return None,
     };
     Some([receipt.fence.checked_mul(4)? + code, receipt.id.ms, receipt.id.seq])

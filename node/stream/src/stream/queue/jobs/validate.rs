@@ -21,6 +21,7 @@ impl Group {
         }
         same("the number of settled receipts", jobs.settled.by_expiry.len(), jobs.settled.by_fence.len())?;
         self.validate_leases(jobs)?;
+        jobs.tasks.validate(self.pending())?;
 
         let mut rebuilt = Group::default();
         require!(

@@ -309,6 +309,18 @@ impl Records {
         self.number_at(Index::Cancelling, entry).is_some() && self.of_entry(group, entry).is_some()
     }
 
+    /// The entries of the unfinished jobs before `end`, the newest first.
+    pub(crate) fn queued_before(&self, end: EntryId) -> impl Iterator<Item = EntryId> + '_ {
+        let queued = self.index(Index::Queued);
+        let rows = successors(queued.before([end.ms, end.seq, 0]), |row| queued.before(*row));
+        rows.map(|[ms, seq, _]| EntryId::new(ms, seq))
+    }
+
+    /// Whether more than `count` unfinished jobs are in the stream after `entry`.
+    pub(crate) fn has_more_after(&self, entry: EntryId, count: u64) -> bool {
+        self.index(Index::Queued).iter_from([entry.ms, entry.seq, u64::MAX]).nth(count as usize).is_some()
+    }
+
     /// The highest entry ID of a job that is unfinished or may run again.
     pub(crate) fn last_entry(&self) -> Option<EntryId> {
         let last =

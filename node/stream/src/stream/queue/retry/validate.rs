@@ -5,13 +5,13 @@ use crate::stream::{Cause, Group};
 
 impl Group {
     pub(crate) fn validate_retries(&self) -> Validity {
-        let Some(policy) = self.policy() else {
+        if self.policy().is_none() {
             require!(self.timed_out().is_empty(), "entries have timed out without a policy");
             return Ok(());
-        };
+        }
         for (id, row) in self.pending().iter() {
             let Some(place) = row.place() else { continue };
-            let is_spent = place.cause() == Cause::Fatal || policy.is_spent(row.deliveries);
+            let is_spent = place.cause() == Cause::Fatal || self.is_spent(id, row.deliveries);
             require!(
                 place.is_exhausted() == is_spent,
                 "{id} is exhausted or waiting despite its attempts: {row:?}"

@@ -6,7 +6,7 @@ use SettleAction::*;
 use std::collections::BTreeMap;
 
 /// Queues of `count` jobs: without an index, with one lane, and with one lane per job.
-fn queues(count: u64, attempts: u64) -> [Shard; 3] {
+pub(super) fn queues(count: u64, attempts: u64) -> [Shard; 3] {
     [(Default::default(), "other"), (keyed(1, None), "other"), (keyed(1, None), "k")].map(
         |(limits, field)| {
             let policy =
@@ -25,14 +25,18 @@ fn take(consumer: &str, slots: u32) -> Command {
     with_retries(xtake("g", consumer, slots.into(), None), RetryOptions { alternates: true, together: slots })
 }
 
+fn together(action: SettleAction, jobs: u32) -> SettleAction {
+    action.with(RetryTerms { batch: Some(jobs), ..RetryTerms::default() }).unwrap()
+}
+
 /// The state of a job, and its counted attempts.
-fn state_of(shard: &Shard, id: &str) -> String {
+pub(super) fn state_of(shard: &Shard, id: &str) -> String {
     let entry = shard.ask(xinfo_entry("g", id));
     let value = |name| entry.split_once(name).unwrap().1.split(' ').next().unwrap();
     format!("{} {}", value("state="), value("attempt="))
 }
 
-fn expire_leases(shard: &mut Shard) {
+pub(super) fn expire_leases(shard: &mut Shard) {
     shard.wait_ms(LEASE_MS + 1);
     shard.run(crate::delivery::sweep(key("s"), u32::MAX));
     shard.lead(0);
@@ -105,11 +109,11 @@ fn the_late_result_of_a_joint_retry_counts_its_attempt_as_a_timely_one_does() {
 fn a_batch_is_retried_whole_twice_and_then_in_parts_until_its_bad_job_is_alone() {
     for mut shard in queues(1, 3) {
         let first = receipt_of(&shard.jobs(take("a", 1))[0]);
-        shard.settle(Together { is_silent: false, jobs: 100 }, &[first]);
+        shard.settle(together(Fail, 100), &[first]);
         for limit in [9999, 100, 13, 2, 1, 1] {
             let job = shard.jobs(take("a", 1)).remove(0);
             assert_eq!(values(&job, "attempt suspect together"), format!("2 0 {limit}"));
-            shard.settle(Together { is_silent: false, jobs: limit.clamp(2, 100) }, &[receipt_of(&job)]);
+            shard.settle(together(Fail, limit.clamp(2, 100)), &[receipt_of(&job)]);
         }
         // A worker that ignores the limit gets only one further free attempt.
         assert_eq!(state_of(&shard, "1-0"), "retrying 2");
@@ -126,7 +130,7 @@ fn run_batch(shard: &mut Shard, buffer: &mut Buffer, succeeds: impl FnOnce(&[Job
     let action = match batch.len() {
         _ if succeeds(batch) => Done,
         1 => Silent,
-        jobs => Together { is_silent: true, jobs: jobs as u32 },
+        jobs => together(Silent, jobs as u32),
     };
     shard.run(xsettle(Xsettle { delay_ms: (action != Done).then_some(1), ..settling(action, batch) }));
     batch.len()
@@ -146,7 +150,7 @@ fn next_batch(shard: &mut Shard, buffer: &mut Buffer) -> Vec<JobReceipt> {
 fn fail_all(shard: &mut Shard, count: u32, sizes: &[u32]) {
     for &jobs in sizes {
         let receipts = Vec::from_iter(shard.jobs(take("a", count)).iter().map(receipt_of));
-        shard.settle(if jobs == 1 { Fail } else { Together { is_silent: false, jobs } }, &receipts);
+        shard.settle(if jobs == 1 { Fail } else { together(Fail, jobs) }, &receipts);
     }
 }
 
@@ -178,8 +182,7 @@ fn a_bad_job_fails_only_one_batch_that_has_grown_again() {
         while let batch @ [_, ..] = &next_batch(&mut shard, &mut buffer)[..] {
             let has_bad_job = batch.iter().any(|receipt| receipt.id.ms == BAD);
             failed_sizes.extend(has_bad_job.then_some(batch.len()));
-            let failure =
-                if batch.len() == 1 { Fail } else { Together { is_silent: false, jobs: batch.len() as u32 } };
+            let failure = if batch.len() == 1 { Fail } else { together(Fail, batch.len() as u32) };
             shard.settle(if has_bad_job { failure } else { Done }, batch);
         }
         let shrinks = failed_sizes.is_sorted_by(|larger, smaller| larger.div_ceil(8) >= *smaller);
@@ -195,7 +198,9 @@ fn a_batch_that_has_grown_again_does_not_fall_back_to_single_jobs() {
         for mut shard in queues(1000, 5) {
             fail_all(&mut shard, 1000, &[100, 100, 100, 13, 2]);
             let batch = Vec::from_iter(shard.jobs(take("a", 1000)).iter().map(receipt_of));
-            batch.chunks(100).for_each(|part| _ = shard.settle(Together { is_silent, jobs: 100 }, part));
+            batch.chunks(100).for_each(|part| {
+                _ = shard.settle(together(if is_silent { Silent } else { Fail }, 100), part)
+            });
             let limit: u32 = values(&shard.jobs(take("a", 1))[0], "together").parse().unwrap();
             assert!(limit >= limit_min, "{limit}");
         }

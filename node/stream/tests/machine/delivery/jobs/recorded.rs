@@ -2,6 +2,7 @@
 
 mod budget;
 mod carriers;
+mod fan_outs;
 
 use super::*;
 

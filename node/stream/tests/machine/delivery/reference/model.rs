@@ -47,6 +47,8 @@ pub(super) struct Row {
     timed_out_at: Option<Name>,
     /// Until when a parked retry is withheld from the consumer at which it timed out.
     withheld_until: u64,
+    /// The task for which it is set aside.
+    pub(super) aside: Option<Name>,
 }
 
 #[derive(Default)]

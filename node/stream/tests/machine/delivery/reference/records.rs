@@ -48,6 +48,7 @@ impl Random {
                 suspects: None,
                 ahead: None,
                 retries: Default::default(),
+                tasks: None,
             }),
             (6..10, Some(group), _) if !group.jobs.issued.is_empty() => {
                 in_group(JobStep::Note(self.settle(model, "g")))

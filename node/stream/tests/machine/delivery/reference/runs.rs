@@ -30,7 +30,18 @@ impl Random {
         let ahead = Some(Ahead { extra, run: self.pick(&[1, 2, 4, 9]) });
         let (token, suspects) = (self.pick(&[None, None, Some("t")]), self.pick(&[None, Some(0), Some(1)]));
         let retries = self.retry_options(model);
-        Step::In(group, GroupStep::Job(JobStep::Take { consumer, count, token, suspects, ahead, retries }))
+        Step::In(
+            group,
+            GroupStep::Job(JobStep::Take {
+                consumer,
+                count,
+                token,
+                suspects,
+                ahead,
+                retries,
+                tasks: self.tasks(model),
+            }),
+        )
     }
 }
 

@@ -1,11 +1,11 @@
-//! Adds the steps by which a leader frees memory and disk space: evictions, rewinds, hashed usage, repacks and seals.
+//! Adds the steps by which a leader frees memory and disk space: evictions, rewinds, expedited jobs, hashed usage, repacks and seals.
 
 use super::model::{Step, fields};
 use super::{Random, Run, STEPS_PER_RUN, command, for_each_seed, keeps_backlog, same, with_backlog};
 use crate::support::{key, xadd};
 use std::cell::Cell;
-use weir_stream::delivery::{DeferralStep, DeliveryCommand, Rules};
-use weir_stream::{Command, Settings};
+use weir_stream::delivery::{DeferralStep, DeliveryCommand, Placement, Rules};
+use weir_stream::{Command, EntryId, Settings};
 
 /// One deleted entry of this size makes a stream sparse.
 const WASTE_BYTES: usize = 40_000;
@@ -96,6 +96,30 @@ fn a_backlog_that_is_evicted_and_rewound_agrees_with_the_reference_model() {
         })
     });
     assert!(evicted.get() > 0 && rewound.get() > 0, "{evicted:?} evicted, {rewound:?} rewound");
+}
+
+#[test]
+fn expedited_entries_agree_with_the_reference_model() {
+    let expedited = Cell::new(0);
+    for_each_seed(|seed| {
+        run_at(Rules::Level10, seed, |run, random| {
+            let group = &run.model.groups["g"];
+            let (queued, before) = (Vec::from_iter(group.flow.queued.iter().copied()), group.pending.len());
+            if !group.flow.is_indexed() || queued.is_empty() {
+                return Ok(());
+            }
+            let id = random.pick(&queued);
+            let (name, priority) = run.model.expedite("g", id);
+            expedited.set(expedited.get() + run.model.groups["g"].pending.len() - before);
+            let placed = Placement { key: name.as_deref().map(key), priority, matches: true };
+            let step = DeferralStep::Expedite { entries: vec![(EntryId::new(id.0, id.1), placed)] };
+            let epoch = run.shard.index_epoch();
+            run.shard.run(command(DeliveryCommand::Deferral { key: key("s"), group: key("g"), epoch, step }));
+            run.carry(random.below(2) == 0)?;
+            run.step(&Step::Wait(0))
+        })
+    });
+    assert!(expedited.get() > 0);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::dump::{dump, restore};
 use crate::support::*;
 use weir_stream::delivery::{
     Cron, DeliveryCommand, JobReceipt, JobRelation, LimitsChange, Note, PolicyChange, Quota, Rate, Repeat,
-    RetryOptions, SelectionChange, SettleAction, Xsettle, Xsubmit,
+    RetryOptions, RetryTerms, SelectionChange, SettleAction, TaskName, Xsettle, Xsubmit,
 };
 use weir_stream::*;
 
@@ -101,7 +101,7 @@ impl Random {
         match self.below(16) {
             0..6 if has_receipts => JobStep::Settle(self.settle(model, group)),
             6..9 if has_receipts => JobStep::Commit {
-                guard: Settle { batch: None, ..self.settle(model, group) },
+                guard: Settle { batch: None, task: None, ..self.settle(model, group) },
                 fails: self.below(4) == 0,
             },
             // A replay has the fields of its original. IDs that XSETID could free for another entry are left out.
@@ -120,6 +120,7 @@ impl Random {
                     suspects,
                     ahead: None,
                     retries: self.retry_options(model),
+                    tasks: self.tasks(model),
                 }
             }
         }
@@ -130,6 +131,10 @@ impl Random {
             true => RetryOptions { alternates: self.below(4) > 0, together: self.pick(&[0, 2, 16, 100]) },
             false => RetryOptions::default(),
         }
+    }
+
+    pub(super) fn tasks(&mut self, model: &Model) -> Option<Name> {
+        if model.is_level10 { self.pick(&[None, Some(""), Some("mail"), Some("resize mail")]) } else { None }
     }
 
     /// Most of its receipts are live, and the others recent.
@@ -147,8 +152,17 @@ impl Random {
         let delay = self.pick(&[None, None, Some(0), Some(9), Some(10), Some(200)]);
         let error = self.pick(&[None, Some("refused"), Some("timeout"), Some("")]);
         let batch = if model.is_level10 { self.pick(&[None, Some(3), Some(40)]) } else { None };
+        let (attempts, task) = match model.is_level10 {
+            true => (
+                self.pick(&[None, None, None, Some(2), Some(3)]),
+                self.pick(&[None, None, Some("mail"), Some("resize")]),
+            ),
+            false => (None, None),
+        };
         Settle {
             action,
+            attempts: attempts.filter(|_| matches!(action, "fail" | "silent" | "unstarted")),
+            task: task.filter(|_| matches!(action, "silent" | "unstarted")),
             batch: batch.filter(|_| matches!(action, "fail" | "silent")),
             delay: delay.filter(|_| matches!(action, "fail" | "silent" | "unstarted")),
             error: error.filter(|_| !matches!(action, "done" | "renew")),
@@ -283,9 +297,6 @@ fn submit_command(job: &Submission, number: u64) -> Command {
 
 fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
     let action = match settle.action {
-        name if settle.batch.is_some() => {
-            SettleAction::Together { is_silent: name == "silent", jobs: settle.batch.unwrap() }
-        }
         "done" => SettleAction::Done,
         "fail" => SettleAction::Fail,
         "fatal" => SettleAction::Fatal,
@@ -293,6 +304,8 @@ fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
         "unstarted" => SettleAction::Unstarted,
         _ => SettleAction::Renew,
     };
+    let task = settle.task.map(|task| TaskName::of(task.as_bytes()));
+    let action = action.with(RetryTerms { batch: settle.batch, attempts: settle.attempts, task }).unwrap();
     let receipts =
         Vec::from_iter(settle.receipts.iter().map(|&(id, fence)| JobReceipt { id: entry_id(id), fence }));
     let (group, delay_ms, error) = (key(group), settle.delay, settle.error.map(key));
@@ -301,12 +314,13 @@ fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
 
 fn job_command(group: Name, step: &JobStep, number: u64) -> Command {
     match *step {
-        JobStep::Take { consumer, count, token, suspects, ahead, retries } => {
+        JobStep::Take { consumer, count, token, suspects, ahead, retries, tasks } => {
             let mut take = with_suspects(xtake(group, consumer, count, token), suspects);
             if let Some(ahead) = ahead {
                 take = with_ahead(take, ahead.extra, ahead.run);
             }
-            crate::delivery::jobs::with_retries(take, retries)
+            let take = crate::delivery::jobs::with_retries(take, retries);
+            tasks.into_iter().fold(take, crate::delivery::jobs::with_tasks)
         }
         JobStep::Settle(ref settle) => settle_command(group, settle, false),
         JobStep::Note(ref settle) => with_notes(

@@ -213,21 +213,25 @@ fn a_fan_out_leaves_room_for_other_clients_unless_its_queue_has_stalled() {
                 .collect(),
         )
     };
+    let full = Budget { promised_elsewhere: 400 * MIB, ..budget(65 * MIB) };
     end_jobs(&mut shard, 1000);
+    // These records would stay in any case, so their jobs have freed nothing.
+    assert_eq!(full.exceeded_share(&commit("a b"), &shard.machine, 0), None);
+    end_jobs(&mut shard, 7000);
     let used_bytes = 64 * MIB - shard.machine.stats().memory_bytes - 10_000;
-    let short = Budget { promised_elsewhere: 400 * MIB, ..budget(used_bytes) };
+    let short = Budget { promised_elsewhere: 40 * MIB, ..budget(used_bytes) };
     let refusals = ["a", "a b"].map(|pages| short.exceeded_share(&commit(pages), &shard.machine, 0));
     assert_eq!(refusals, [None, Some(Shortage::JobIds)]);
-    let full = Budget { promised_elsewhere: 400 * MIB, ..budget(65 * MIB) };
+    let full = Budget { promised_elsewhere: 40 * MIB, ..full };
     assert_eq!(full.exceeded_share(&commit("a b"), &shard.machine, 0), Some(Shortage::JobIds));
-    shard.wait_ms(10_000);
+    shard.wait_ms(110_000);
     shard.run(xadd("s", "*", "k x"));
     for budget in [short, full] {
         assert_eq!(budget.exceeded_share(&commit("a b"), &shard.machine, 0), None);
     }
 
     // A stream that holds much of the memory never takes the last of it, not even together with writes in flight.
-    let heavy = Budget { promised_elsewhere: 4000 * MIB, ..budget(60 * MIB) };
+    let heavy = Budget { promised_elsewhere: 1000 * MIB, ..budget(60 * MIB) };
     let refusals = [0, 3 * MIB].map(|ahead| heavy.exceeded_share(&commit("a b"), &shard.machine, ahead));
     assert_eq!(refusals, [None, Some(Shortage::JobIds)]);
 }

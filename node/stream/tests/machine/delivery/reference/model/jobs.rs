@@ -17,6 +17,8 @@ pub(crate) enum JobStep {
         suspects: Option<u64>,
         ahead: Option<Ahead>,
         retries: RetryOptions,
+        /// TASKS, separated by spaces.
+        tasks: Option<Name>,
     },
     Settle(Settle),
     /// XSETTLE with a note for each receipt: the number of the step plus the receipt's position.
@@ -37,6 +39,9 @@ pub(crate) struct Settle {
     pub(crate) error: Option<Name>,
     /// TOGETHER, for `fail` and `silent`.
     pub(crate) batch: Option<u32>,
+    /// ATTEMPTS and TASK.
+    pub(crate) attempts: Option<u32>,
+    pub(crate) task: Option<Name>,
     pub(crate) receipts: Vec<Receipt>,
 }
 
@@ -61,6 +66,8 @@ pub(crate) struct Jobs {
     pub(super) started_suspects: Vec<Id>,
     /// Whether the current take has RETRIES ALTERNATE.
     pub(super) alternates: bool,
+    /// Its TASKS.
+    tasks: Option<Name>,
     /// Its TOGETHER.
     together: u64,
     /// How many suspects a job may run with, if that was lowered.
@@ -72,6 +79,8 @@ pub(crate) struct Jobs {
     fixed: BTreeSet<Id>,
     /// How many jobs with a plain limit have succeeded since one last failed.
     successes: u64,
+    /// The jobs' own limits.
+    pub(super) attempts: BTreeMap<Id, u32>,
 }
 
 /// An attempt that is a joint retry.
@@ -160,6 +169,7 @@ impl Jobs {
         self.postponed.retain(|id| pending.contains_key(id));
         self.fixed.retain(|id| pending.contains_key(id));
         self.limits.retain(|id, _| pending.contains_key(id));
+        self.attempts.retain(|id, _| pending.contains_key(id));
         self.cancelled.retain(|id| pending.contains_key(id));
         self.payloads.retain(|id, _| pending.contains_key(id));
     }
@@ -215,8 +225,15 @@ impl Group {
 
     /// FAIL, FATAL, SILENT or UNSTARTED.
     fn give_back(&mut self, receipt @ (id, _): Receipt, settle: &Settle, now: u64) {
-        let Settle { action, delay, batch, .. } = *settle;
+        let Settle { action, delay, batch, attempts, task, .. } = *settle;
+        let delay = delay.or_else(|| task.map(|_| 600_000));
         let (row, has_policy) = (self.pending[&id].clone(), self.policy.is_some());
+        match attempts {
+            _ if row.owner.is_none() => {}
+            Some(attempts) => _ = self.jobs.attempts.insert(id, attempts),
+            None if action == "fail" => _ = self.jobs.attempts.remove(&id),
+            None => {}
+        }
         // A lease that has expired, or was renewed at a later time, gets no refund.
         if action == "unstarted" && row.owner.is_some() && row.at == receipt.1 / 1024 {
             self.flow.refund(id, row.at);
@@ -285,6 +302,25 @@ impl Group {
         if let Some(delay @ 1..) = delay.filter(|_| has_policy && !row.exhausted) {
             row.at += delay + 1;
         }
+        row.aside = task.filter(|_| has_policy && !row.exhausted);
+    }
+
+    /// Ends the delays of up to `count` jobs that are set aside for the tasks of the current take.
+    fn end_delays(&mut self, count: usize, now: u64) {
+        let aside_for = |task: Option<Name>| {
+            let rows = self.pending.iter().filter(move |(_, row)| {
+                row.aside.is_some() && task.is_none_or(|task| row.aside == Some(task))
+            });
+            rows.map(|(id, row)| (*id, row.clone()))
+        };
+        let found = match self.jobs.tasks {
+            Some(tasks) => Vec::from_iter(tasks.split_whitespace().flat_map(|task| aside_for(Some(task)))),
+            None => Vec::from_iter(aside_for(None)),
+        };
+        let room = self.room(self.pending.values().filter(|row| row.owner.is_some()).count());
+        for (id, row) in found.into_iter().take(count.min(room)) {
+            self.release(id, row.deliveries, row.reason, row.at.min(now));
+        }
     }
 
     /// Whether this is a DONE that succeeds for all its receipts, and one consumer holds them.
@@ -317,11 +353,12 @@ impl Group {
 impl Model {
     pub(super) fn job_command(&mut self, name: Name, step: &JobStep) -> String {
         match *step {
-            JobStep::Take { consumer, count, token, suspects, ahead, retries } => {
-                let has_options = ahead.is_some() || retries != RetryOptions::default();
+            JobStep::Take { consumer, count, token, suspects, ahead, retries, tasks } => {
+                let has_options = ahead.is_some() || tasks.is_some() || retries != RetryOptions::default();
                 let suspects = suspects.or_else(|| has_options.then_some(u64::MAX));
                 let jobs = &mut self.groups.get_mut(name).unwrap().jobs;
                 (jobs.alternates, jobs.together) = (retries.alternates, retries.together.into());
+                jobs.tasks = tasks;
                 let reply = self.take(name, consumer, count as usize, token, suspects, ahead);
                 let jobs = &mut self.groups.get_mut(name).unwrap().jobs;
                 (jobs.alternates, jobs.together) = (false, 0);
@@ -370,6 +407,7 @@ impl Model {
             receipts.sort_by_key(|(_, fence)| *fence);
         }
         if receipts.is_empty() {
+            group.end_delays(count + ahead.map_or(0, |ahead| ahead.extra as usize), now);
             (group.jobs.suspects_left, group.jobs.started_suspects) = (suspects, Vec::new());
             let stream = Vec::from_iter(entries.keys().copied());
             let mut ids = match ahead {
@@ -469,7 +507,9 @@ impl Model {
             return if group.renew(receipt, now) { "ok" } else { "stale" };
         }
         let is_withdrawn = settle.action == "done" && group.jobs.cancelled.contains(&id);
-        let must_wait = settle.delay.is_some() || matches!(settle.action, "done" | "fail" | "fatal");
+        let must_wait = settle.delay.is_some()
+            || settle.task.is_some()
+            || matches!(settle.action, "done" | "fail" | "fatal");
         if must_wait
             && !is_withdrawn
             && group.jobs.live.contains_key(&receipt)

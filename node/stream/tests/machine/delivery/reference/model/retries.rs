@@ -7,16 +7,17 @@ use super::{FATAL, Group, Id, Model, Name, Policy, Row, fields, text};
 pub(super) const BEHIND: u64 = 1 << 40;
 
 impl Group {
-    pub(super) fn is_exhausted(&self, deliveries: u64, reason: Name) -> bool {
-        self.policy
-            .as_ref()
-            .is_some_and(|policy| reason == "fatal" || (1..=deliveries).contains(&policy.max_deliver))
+    pub(super) fn is_exhausted(&self, id: Id, deliveries: u64, reason: Name) -> bool {
+        let is_at_own_limit = self.jobs.attempts.get(&id).is_some_and(|own| deliveries >= u64::from(*own));
+        self.policy.as_ref().is_some_and(|policy| {
+            reason == "fatal" || is_at_own_limit || (1..=deliveries).contains(&policy.max_deliver)
+        })
     }
 
     /// Takes a row from its owner, and makes it due at once.
     pub(super) fn release(&mut self, id: Id, deliveries: u64, reason: Name, at: u64) -> &mut Row {
         self.turns += 1;
-        let exhausted = self.is_exhausted(deliveries, reason);
+        let exhausted = self.is_exhausted(id, deliveries, reason);
         let at = if self.policy.is_some() { at } else { u64::MAX };
         let row = Row { deliveries, exhausted, at, turn: self.turns, reason, ..Row::default() };
         self.pending.entry(id).insert_entry(row).into_mut()
@@ -109,7 +110,7 @@ impl Group {
                 self.release(id, if reason == "fatal" { FATAL } else { deliveries }, "nack", 0);
             } else if !had_one {
                 self.release(id, deliveries, if deliveries == FATAL { "fatal" } else { "nack" }, 0);
-            } else if exhausted != self.is_exhausted(deliveries, reason) {
+            } else if exhausted != self.is_exhausted(id, deliveries, reason) {
                 self.release(id, deliveries, reason, now);
             }
         }

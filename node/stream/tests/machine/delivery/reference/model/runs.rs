@@ -88,7 +88,7 @@ impl Group {
     /// Whether the current read must stop before `id`, because a last attempt needs a free slot.
     pub(super) fn stops_buffer(&self, id: Id) -> bool {
         self.runs.fills_buffer
-            && self.pending.get(&id).is_some_and(|row| self.is_exhausted(row.deliveries + 1, "nack"))
+            && self.pending.get(&id).is_some_and(|row| self.is_exhausted(id, row.deliveries + 1, "nack"))
     }
 
     pub(crate) fn predecessor(&self, id: Id) -> Option<Id> {

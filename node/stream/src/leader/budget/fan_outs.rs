@@ -1,0 +1,171 @@
+//! Decides whether a *fan-out*, a commit that submits several jobs, must wait for memory. See ADR 0064.
+//!
+//! The last of the memory is kept for the fan-outs of a stream's newest jobs. Those are the deepest in their tree, so a
+//! tree can always be worked off depth first.
+
+use super::{Budget, PROMISED_FREELY_DIVISOR, stream_at};
+use crate::command::{Command, Key, Xsettle, Xsubmit};
+use crate::machine::Machine;
+use crate::stream::{Records, Stream};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use weir_types::{Database, EntryId};
+
+/// A fan-out waits once its stream holds this many times the memory that is left. Producers are refused earlier, so that
+/// they do not stop the workers.
+const HELD_PER_BYTE_LEFT: u64 = 16;
+/// The same for one of the newest jobs.
+const HELD_PER_BYTE_LEFT_FOR_NEWEST: u64 = 64;
+/// The memory of a typical record.
+const RECORD_BYTES: u64 = 200;
+/// The records of the newest jobs take about this fraction of `maxmemory`.
+const NEWEST_DIVISOR: u64 = 64;
+/// A stream in which no job was submitted or has ended for this long may be waiting for that commit.
+const STALLED_AFTER_MS: u64 = 10_000;
+/// The same for a stream with many ended records, which can be removed only after 100 s.
+const STALLED_WITH_ENDED_AFTER_MS: u64 = 110_000;
+
+/// The new jobs of a commit.
+#[derive(Default)]
+pub(super) struct FanOuts {
+    streams: Vec<(Database, Key)>,
+    jobs: u64,
+}
+
+impl FanOuts {
+    pub(super) fn add(&mut self, machine: &Machine, database: Database, key: &Key, job: &Xsubmit) {
+        self.jobs += u64::from(!machine.knows_job(database, key, &job.id));
+        if self.streams.last().is_none_or(|last| (last.0, &last.1) != (database, key)) {
+            self.streams.push((database, key.clone()));
+        }
+    }
+}
+
+impl Command {
+    /// If this is a commit that submits a job to the stream of its guard, returns that stream and the guard's group.
+    #[doc(hidden)]
+    pub fn fan_out_group(&self) -> Option<(Database, Key, Bytes)> {
+        let writes = self.writes();
+        let (database, guard) =
+            writes.iter().find_map(|(database, write)| Some((*database, write.guard()?)))?;
+        let submits = |write: &Command| write.bare().submission().is_some_and(|(key, _)| *key == guard.key);
+        writes
+            .iter()
+            .any(|(_, write)| submits(write))
+            .then(|| (database, guard.key.clone(), guard.group.clone()))
+    }
+}
+
+impl Budget {
+    /// How many of a stream's unfinished jobs count as its newest.
+    pub(crate) fn newest_jobs(&self) -> u64 {
+        (self.memory.bytes_max / NEWEST_DIVISOR / RECORD_BYTES).clamp(4, 1024)
+    }
+
+    /// Whether `commit` must wait with its submissions. Earlier writes may add `unapplied_bytes`.
+    pub(super) fn refuses_fan_outs(
+        &self,
+        fan_outs: &FanOuts,
+        commit: &Command,
+        unapplied_bytes: u64,
+        machine: &Machine,
+    ) -> bool {
+        // A commit that submits one job in place of its own adds nothing in the long run.
+        if fan_outs.jobs < 2 {
+            return false;
+        }
+        let writes = commit.writes();
+        let guard = writes.iter().find_map(|(database, write)| Some((*database, write.guard()?)));
+        fan_outs.streams.iter().any(|(database, key)| {
+            let Some(stream) = stream_at(machine, *database, key) else { return false };
+            // The job of another stream is older than all jobs of this one.
+            let own = guard.filter(|(other, guard)| other == database && guard.key == *key);
+            let fan_out = FanOut {
+                bytes: fan_outs.jobs * RECORD_BYTES,
+                rank: self.rank(stream, own.map(|(_, guard)| guard)),
+            };
+            self.refuses_fan_out(stream, fan_out, unapplied_bytes, machine)
+        })
+    }
+
+    fn rank(&self, stream: &Stream, guard: Option<&Xsettle>) -> Rank {
+        let Some(records) = stream.records() else { return Rank::Newest };
+        let entry =
+            guard.and_then(|guard| guard.receipts.iter().map(|receipt| receipt.id).max()).unwrap_or_default();
+        if !records.has_more_after(entry, self.newest_jobs()) {
+            return Rank::Newest;
+        }
+        let flow = guard.and_then(|guard| stream.groups.get(&guard.group)?.index());
+        match flow.zip(records.queued_before(EntryId::MAX).next()) {
+            Some((flow, newest)) if flow.holds_back(entry, newest) => Rank::AheadOfNewest,
+            _ => Rank::Older,
+        }
+    }
+
+    /// A fan-out waits because it would take the last memory from other clients, or because other jobs are freeing some.
+    fn refuses_fan_out(
+        &self,
+        stream: &Stream,
+        fan_out: FanOut,
+        unapplied_bytes: u64,
+        machine: &Machine,
+    ) -> bool {
+        let (weight, room) = (self.promised_weight(stream, machine), self.room(machine));
+        if weight <= self.memory.bytes_max / PROMISED_FREELY_DIVISOR {
+            return false;
+        }
+        let left = room.unwrap_or(0).saturating_sub(unapplied_bytes);
+        let ended =
+            stream.records().map_or(0, |records| records.ended_bytes().saturating_sub(records.rerun_bytes()));
+        // The newest ended records are kept even on a full node.
+        let removable = ended.saturating_sub(self.ended_share());
+        if self.is_to_blame(weight) {
+            if fan_out.rank != Rank::Older {
+                let needed = fan_out.bytes + weight / HELD_PER_BYTE_LEFT_FOR_NEWEST;
+                // If waiting jobs hold the memory, nothing but their commits can free it.
+                let is_only_way = fan_out.rank == Rank::Newest
+                    && left + removable < 2 * needed
+                    && removable <= self.ended_share()
+                    && stream.records().is_some_and(|records| self.is_full_of_waiting_jobs(records));
+                if left > needed || is_only_way {
+                    return false;
+                }
+            }
+            if room.is_some() {
+                let for_ended = self.ended_share().saturating_sub(ended);
+                return fan_out.bytes + for_ended + weight / HELD_PER_BYTE_LEFT > left;
+            }
+        }
+        let is_freeing = |records: &Records| {
+            let patience_ms = if removable > 0 { STALLED_WITH_ENDED_AFTER_MS } else { STALLED_AFTER_MS };
+            let is_recent = |at_ms: u64| machine.last_stamp_ms() < at_ms.saturating_add(patience_ms);
+            // A few jobs that keep submitting their successors make progress for ever, but free nothing.
+            (removable > 0 || fan_out.rank != Rank::Newest || self.is_to_blame(weight))
+                && records.last_progress_ms().is_some_and(is_recent)
+        };
+        weight / HELD_PER_BYTE_LEFT > left && stream.records().is_some_and(is_freeing)
+    }
+
+    /// Whether the jobs in the stream, and not those that are held, take much of the memory.
+    fn is_full_of_waiting_jobs(&self, records: &Records) -> bool {
+        let stats = records.stats();
+        stats.queued > stats.scheduled + stats.blocked && self.is_to_blame(2 * stats.queued * RECORD_BYTES)
+    }
+}
+
+/// A commit, as one of the streams to which it submits sees it.
+#[derive(Clone, Copy)]
+struct FanOut {
+    bytes: u64,
+    rank: Rank,
+}
+
+/// The place of the job that commits among the unfinished jobs of the stream.
+#[derive(Clone, Copy, PartialEq)]
+enum Rank {
+    /// Few are newer.
+    Newest,
+    /// The newest one waits for it in their ordering key. Only one key at a time thus gets the last of the memory.
+    AheadOfNewest,
+    Older,
+}

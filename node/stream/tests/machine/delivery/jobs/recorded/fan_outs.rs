@@ -1,0 +1,158 @@
+//! Fan-outs whose records exceed the memory are worked off depth first.
+
+use super::*;
+use crate::delivery::keyed;
+use std::collections::BTreeMap;
+
+/// A node of 256 KiB, its leader, and one worker.
+struct Node {
+    shard: Shard,
+    review: QuotaReview,
+    /// How many jobs each job submits, by depth.
+    widths: &'static [u64],
+    /// The jobs that have committed, by ordering key.
+    commits: BTreeMap<String, Vec<EntryId>>,
+    refusals: u64,
+}
+
+const BUDGET: Budget = Budget {
+    memory: MemoryLimit { bytes_max: 256 << 10, bytes_elsewhere: 0, evicts: true },
+    reserve_bytes: 96 << 10,
+    bookkeeping_elsewhere: 0,
+    index_bytes_elsewhere: 0,
+    replayed_elsewhere: 0,
+    promised_elsewhere: 0,
+    ended_elsewhere: 0,
+    results_elsewhere: 0,
+    bookkeeping_cap: i64::MAX,
+    pool_cap: u64::MAX,
+    left_on_followers: u64::MAX,
+    groups: 1,
+    concurrent_groups: 1,
+};
+
+impl Node {
+    /// With no `keys`, the jobs have none.
+    fn new(limits: LimitsChange, parents: u64, keys: u64, widths: &'static [u64]) -> Node {
+        let mut shard = Shard::with_options(Rules::Level10, ack_wait(LEASE_MS), limits, Default::default());
+        shard.run(Command::Configure(Settings { stream_node_max_entries: 20, ..Settings::default() }));
+        shard.run(crate::delivery::retain_unacked(key("s"), true));
+        let mut node =
+            Node { shard, review: Default::default(), widths, commits: BTreeMap::new(), refusals: 0 };
+        for parent in 0..parents {
+            let key = if keys > 0 { format!("k {}", parent % keys) } else { "other -".into() };
+            node.apply(&xadd("s", "*", &format!("depth 0 {key}")));
+        }
+        node
+    }
+
+    /// Skips the checks of `Shard::run`, which take too long for so many commands.
+    fn apply(&mut self, command: &Command) {
+        self.shard.machine.apply(Stamp { now_ms: self.shard.now_ms }, command, false);
+    }
+
+    fn lead(&mut self) {
+        let machine = &self.shard.machine;
+        self.review = machine.review_quotas(Some(&BUDGET), &self.review);
+        let mut commands = std::mem::take(&mut self.review.commands);
+        commands.extend(BUDGET.shrink_records(machine, self.shard.now_ms, &|_, _| true));
+        commands.extend(self.shard.sweeps(1000));
+        let (stream, group) = (key("s"), key("g"));
+        if let Ok(allowance) = BUDGET.allowance(machine, (Database::ZERO, &stream, &group))
+            && let Ok(Some((due, Reply::Entries(entries)))) =
+                machine.due_admission_within((&stream, &group), allowance, false, &mut Default::default())
+        {
+            commands.extend(due.into_commands(&entries));
+        }
+        commands.iter().for_each(|command| self.apply(command));
+    }
+
+    fn expedite(&mut self) -> Option<()> {
+        let group = (Database::ZERO, &key("s"), &key("g"));
+        let mut search = JobSearch::start(&BUDGET, &self.shard.machine, group, EntryId::MAX)?;
+        while let Some(Reply::Entries(entries)) = search.next_read(&BUDGET, &self.shard.machine) {
+            search.learn(&entries).inspect(|skip| self.apply(skip));
+        }
+        let command = search.next_command(&BUDGET, &self.shard.machine)?;
+        self.apply(&command);
+        Some(())
+    }
+
+    /// Runs some jobs, and returns whether any has committed.
+    fn work(&mut self) -> bool {
+        let before = self.finished();
+        for job in self.shard.jobs(alternating(xtake("g", "worker", 16, None))) {
+            let (receipt, fields) = (receipt_of(&job), values(&job, "fields"));
+            let [_, depth, name, value] = Vec::from_iter(fields.trim_matches(['[', ']']).split(' '))[..]
+            else {
+                panic!("{fields}")
+            };
+            let depth: usize = depth.parse().unwrap();
+            let children = (0..self.widths.get(depth).copied().unwrap_or(0)).map(|child| {
+                let fields = words(&format!("depth {} {name} {value}", depth + 1));
+                xsubmit(Xsubmit { fields, ..submitting(&format!("{}.{child}", receipt.id)) })
+            });
+            let commit = exec(children.chain([guard(SettleAction::Done, &[receipt])]).collect());
+            let machine = &self.shard.machine;
+            if BUDGET.free_bytes(machine) == 0 && BUDGET.exceeded_share(&commit, machine, 0).is_some() {
+                self.refusals += 1;
+                self.apply(&xsettle(Xsettle {
+                    delay_ms: Some(60_000),
+                    ..settling(SettleAction::Silent, &[receipt])
+                }));
+            } else {
+                self.apply(&commit);
+                self.commits.entry(format!("{name} {value}")).or_default().push(receipt.id);
+            }
+            assert!(BUDGET.room(&self.shard.machine).is_some(), "other clients would get OOM");
+        }
+        self.finished() > before
+    }
+
+    fn finished(&self) -> usize {
+        self.commits.values().map(Vec::len).sum()
+    }
+
+    /// Works until nothing has committed for ten minutes, and returns the number of commits.
+    fn drain(&mut self, expedites: bool) -> usize {
+        let mut idle_rounds = 0;
+        while idle_rounds < 300 {
+            self.lead();
+            if expedites && self.refusals > 0 {
+                self.expedite();
+            }
+            idle_rounds = if self.work() { 0 } else { idle_rounds + 1 };
+            self.shard.wait_ms(if idle_rounds > 0 { 2000 } else { 10 });
+        }
+        self.shard.run(xadd("other", "*", "check all"));
+        for (key, commits) in &self.commits {
+            assert!(!key.starts_with('k') || commits.is_sorted_by(|a, b| a < b), "{key}: {commits:?}");
+        }
+        self.finished()
+    }
+}
+
+#[test]
+fn a_backlog_of_fan_outs_drains_only_because_their_jobs_pass_it() {
+    for (limits, keys) in [(Default::default(), 0), (keyed(1, None), 0), (keyed(1, None), 600)] {
+        let node = || Node::new(limits.clone(), 600, keys, &[8]);
+        assert!(node().drain(false) < 2000, "{keys} keys");
+        assert_eq!(node().drain(true), 600 * 9, "{keys} keys");
+    }
+}
+
+#[test]
+fn a_tree_whose_inner_jobs_fill_the_memory_drains() {
+    for (widths, jobs) in [(&[80, 2][..], 1 + 80 + 160), (&[30, 3, 2], 1 + 30 + 90 + 180)] {
+        let mut node = Node::new(keyed(1, None), 20, 0, widths);
+        assert_eq!(node.drain(true), 20 * jobs, "{widths:?}");
+        assert!(node.refusals > 0);
+    }
+}
+
+#[test]
+fn keys_with_several_fan_outs_each_drain_one_after_another() {
+    let mut node = Node::new(keyed(1, None), 400, 80, &[8]);
+    assert_eq!(node.drain(true), 400 * 9);
+    assert!(node.refusals > 0);
+}
