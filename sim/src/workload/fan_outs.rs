@@ -16,8 +16,8 @@ use weir_checker::reply::Fate;
 use weir_resp::{ErrorKind, Value};
 
 use super::{
-    Phase, Worker,
-    bad_day::{GROUP, PATIENCE, attempt, create_queue},
+    Worker,
+    bad_day::{ANNOUNCEMENT_DELAY, GROUP, PATIENCE, attempt, create_queue, insist},
     command,
     replies::{conclude, is_out_of_room, unexpected},
     values::{count, field, parse, text},
@@ -27,7 +27,7 @@ use crate::invariants::full_queues_drain;
 const POLL: Duration = Duration::from_millis(80);
 const BATCH_JOBS: u64 = 50;
 /// When a refused parent runs again.
-const DELAY_MS: u64 = 500;
+const DELAY_MS: u64 = 4000;
 
 /// The queue, as stored in a plan file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,13 +79,16 @@ pub(super) async fn run(mut clients: [Worker; 3], spec: FanOuts) {
         let Some(info) = attempt(&mut me, &key, &format!("XINFO JOBS {key}")).await else { continue };
         let (waiting, refusals) =
             (info.array().and_then(|info| count(field(info, "queued")?)), queue.refusals.get());
-        if waiting == Some(0) && refusals > 0 && me.stage.phase.get() >= Phase::Heal {
+        if waiting == Some(0) && refusals > 0 {
             break;
         }
         report(&me, Some(format!("{waiting:?} children are unfinished, after {refusals} refused commits")));
     }
     tasks.iter().for_each(|task| task.abort());
     me.stage.recorder.count_events("refused fan-outs", queue.refusals.get());
+    // The nodes are nearly full, and the leader learns a little later that its followers have room again.
+    insist(&mut me, &key, &format!("DEL {key}")).await;
+    sleep(ANNOUNCEMENT_DELAY).await;
     report(&me, None);
 }
 
@@ -157,7 +160,7 @@ async fn commit(me: &mut Worker, queue: &Queue, Job { receipt, parent, child }: 
     match me.client.transact(key, &Vec::from_iter(lines.map(|line| command(&line)))).await {
         Fate::Refused(error) if is_out_of_room(&error) && *child == 0 => {
             queue.refusals.update(|count| count + 1);
-            attempt(me, key, &format!("XSETTLE {key} {GROUP} SILENT DELAY {DELAY_MS} RECEIPTS 1 {receipt}"))
+            insist(me, key, &format!("XSETTLE {key} {GROUP} SILENT DELAY {DELAY_MS} RECEIPTS 1 {receipt}"))
                 .await;
         }
         Fate::Refused(error) if matches!(ErrorKind::of(&error), ErrorKind::Stale | ErrorKind::Settled) => {}

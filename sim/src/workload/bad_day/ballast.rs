@@ -6,7 +6,7 @@ use std::{rc::Rc, time::Duration};
 use tokio::time::sleep;
 use weir_checker::reply::Fate;
 
-use super::{Queue, Shortage, attempt, insist, protocol::noise};
+use super::{ANNOUNCEMENT_DELAY, Queue, Shortage, attempt, insist, protocol::noise};
 use crate::workload::{
     Worker, command,
     replies::{conclude, is_out_of_room},
@@ -16,8 +16,6 @@ use crate::workload::{
 const ELEMENT_BYTES: usize = 4 << 10;
 const ENTRY_BYTES: usize = 16 << 10;
 const PAUSE_WHEN_FULL: Duration = Duration::from_millis(60);
-/// A leader may learn this much later that the last writes have filled its followers, and would accept a probe until then.
-const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(250);
 
 /// Returns once writes succeed again.
 pub(super) async fn run(mut me: Worker, queue: Rc<Queue>) {

@@ -26,6 +26,8 @@ pub(super) const GROUP: &str = "work";
 const LEASE_MS: u64 = 400;
 /// How long a client waits for a reply, including the timeout of a blocking take.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+/// A leader may learn this much later that the last writes have filled its followers, and would accept a probe until then.
+pub(super) const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(250);
 
 /// What the clients of the queue share.
 struct Queue {
@@ -79,7 +81,7 @@ pub(super) async fn attempt(me: &mut Worker, key: &str, line: &str) -> Option<Va
 }
 
 /// Repeats a command until it has taken effect.
-async fn insist(me: &mut Worker, key: &str, line: &str) {
+pub(super) async fn insist(me: &mut Worker, key: &str, line: &str) {
     match me.client.insist(key, &command(line)).await {
         Err(error) if error.kind() != ErrorKind::GroupExists => unexpected(me, line, &error),
         _ => me.stage.trace.line(&me.name, line),
