@@ -9,30 +9,43 @@ import { isFinal } from "./suspects.js";
 
 const UNKNOWN_DELAY_SECONDS_MAX = 60;
 const WARNINGS_MAX = 100;
+const TASKS_MAX = 10_000;
 
 export class Admission {
   /** The number of deliveries that were meant for this worker. */
   known = 0;
   /** The jobs that were left to other workers. They are recorded only while draining. */
   unknownIds: Set<string> | undefined;
+  /** Whether the server has accepted the options of format level 10 in the last take. */
+  hasLevel10 = false;
   readonly #warned = new Set<string>();
 
   constructor(readonly jobs: Holdings) {}
+
+  /** The TASKS of a take. A worker that drains names none, because it has to see each job once. */
+  get namedTasks(): readonly string[] | undefined {
+    const tasks = this.jobs.definition.knownTasks;
+    return tasks && tasks.length <= TASKS_MAX && !this.unknownIds ? tasks : undefined;
+  }
 
   /** Sets the attempt's limits. Returns its result if it must not run. */
   check(attempt: Attempt): Result | undefined {
     const { definition, policy } = this.jobs;
     const { taken, fields } = attempt;
     const route = definition.routeOf(fields.name);
-    if (!route) return this.#passOn(taken.id, fields.name || "(no name)");
+    if (!route) {
+      const result = this.#passOn(taken.id, fields.name || "(no name)");
+      return this.hasLevel10 && this.namedTasks ? { ...result, task: fields.name ?? "" } : result;
+    }
     this.known++;
     if (route.attempts && taken.attempt > route.attempts) {
-      // The server enforces only the group's limit, and no worker has reported the task's last attempt.
+      // The server learns a task's limit from a failure, and no worker has reported one.
       const expired = `LeaseExpired: attempt ${taken.attempt - 1} ended without a result`;
       const error = taken.suspect || !taken.error ? expired : taken.error;
       return { action: "FATAL", error: markExhausted(error, taken.attempt - 1, route.attempts) };
     }
     attempt.timeoutMs = route.timeoutMs ?? definition.timeoutMs;
+    attempt.ownAttempts = this.hasLevel10 ? route.attempts : undefined;
     const isLastOfGroup = taken.attempt >= (policy.maxdeliver || Infinity);
     attempt.isLastOfTask = taken.attempt === route.attempts && !isLastOfGroup;
     attempt.isLast = attempt.isLastOfTask || isLastOfGroup;

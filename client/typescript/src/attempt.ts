@@ -21,6 +21,8 @@ export class Attempt extends Execution {
   timeoutAt = Infinity;
   /** Whether the task has no further attempt, although the server may allow one. */
   isLastOfTask = false;
+  /** The task's limit, if the server can enforce it. */
+  ownAttempts: number | undefined;
   /** Until then, the result of a cancelled attempt waits for its handler to return. */
   settleAt = 0;
   /** Whether a request with the result is in flight. */
@@ -130,10 +132,11 @@ export class Attempt extends Execution {
 
   setResult(result: Result): void {
     const { attempt } = this.taken;
-    const isExhausted = this.isLastOfTask && result.action === "FAIL";
-    this.result = isExhausted
-      ? { action: "FATAL", error: markExhausted(result.error ?? "", attempt, attempt) }
-      : result;
+    if (this.isLastOfTask && result.action === "FAIL") {
+      const error = markExhausted(result.error ?? "", attempt, attempt);
+      result = { action: this.ownAttempts ? "FAIL" : "FATAL", error };
+    }
+    this.result = this.ownAttempts && result.action === "FAIL" ? { ...result, attempts: this.ownAttempts } : result;
   }
 }
 

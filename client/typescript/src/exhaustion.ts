@@ -1,7 +1,7 @@
 /**
  * Marks the error of a job whose task has no attempts left. The Python library uses the same format.
  *
- * The server knows only the group's limit, so a worker enforces a lower one with FATAL, which records the reason `fatal`.
+ * Below format level 10, a worker enforces a task's limit with FATAL, which records the reason `fatal`.
  */
 
 /** The server keeps 1,024 bytes of an error, and the mark must be among them. */

@@ -178,6 +178,12 @@ export class Definition {
     return "handler" in this.routes ? this.routes : this.routes.get(name);
   }
 
+  /** The names for which `routeOf` finds a route, unless there is no end to them. */
+  get knownTasks(): readonly string[] | undefined {
+    if (!("handler" in this.routes)) return [...this.routes.keys()].filter((name) => this.routeOf(name));
+    return this.#names.length > 0 && !this.#names.some((name) => name.endsWith("*")) ? this.#names : undefined;
+  }
+
   handle(job: RunningJob): unknown {
     const route = this.routeOf(job.name);
     if (!route)

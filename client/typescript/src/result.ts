@@ -12,6 +12,15 @@ export interface Result {
   delayMs?: number;
   /** The size of the batch, if that has failed as a whole. */
   together?: number;
+  /** The task's own limit. */
+  attempts?: number;
+  /** A task that this worker lacks. The server then chooses the delay. */
+  task?: string;
+}
+
+/** Returns the result without the options of format level 10, or undefined if it has none. */
+export function belowLevel10({ together = 1, attempts, task, ...plain }: Result): Result | undefined {
+  return together > 1 || attempts !== undefined || task !== undefined ? plain : undefined;
 }
 
 export const DONE: Result = { action: "DONE" };

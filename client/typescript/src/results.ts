@@ -7,7 +7,7 @@ import { answerOf, type Holdings, isRemoval } from "./holdings.js";
 import { logError } from "./log.js";
 import { LARGE_RESULT_ADVICE } from "./notes.js";
 import { explained } from "./records.js";
-import { CANCELLED, DONE, OUTCOMES, type Result, RETURNED, UNSTARTED } from "./result.js";
+import { belowLevel10, CANCELLED, DONE, OUTCOMES, type Result, RETURNED, UNSTARTED } from "./result.js";
 import { planSettlements, type Settlement } from "./settlements.js";
 import type { Command } from "./socket.js";
 
@@ -92,10 +92,10 @@ export class Results {
 
   #conclude({ kind, attempts, result }: Settlement, replies: unknown[]): void {
     const refusal = replies.find((reply) => reply instanceof ServerError);
+    const plain = refusal && belowLevel10(result);
     for (const [index, attempt] of attempts.entries()) {
-      if (refusal && (result.together ?? 1) > 1) {
-        // A server below format level 10 rejects TOGETHER.
-        if (attempt.result === result) attempt.result = { ...result, together: 1 };
+      if (plain) {
+        if (attempt.result === result) attempt.result = plain;
       } else if (kind === "commit" && (!refusal || refusal.code === "SETTLED")) {
         this.#release(attempt, DONE, true);
       } else if (kind === "plain" || !refusal || (kind !== "commit" && isRemoval(refusal))) {
@@ -187,8 +187,9 @@ export class Results {
     this.jobs.notify();
   }
 
-  #isFatal({ taken }: Attempt, { action }: Result): boolean {
-    return action === "FATAL" || (action === "FAIL" && taken.attempt === this.jobs.policy.maxdeliver);
+  #isFatal({ taken, isLastOfTask }: Attempt, { action }: Result): boolean {
+    const isLast = isLastOfTask || taken.attempt === this.jobs.policy.maxdeliver;
+    return action === "FATAL" || (action === "FAIL" && isLast);
   }
 
   #report({ attempt, result, wasAccepted }: Verdict): void {

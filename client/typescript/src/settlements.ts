@@ -107,10 +107,12 @@ function commit(jobs: Holdings, attempts: Attempt[], action: Argument[]): Settle
   return { kind: "commit", attempts, result: DONE, commands: [["MULTI"], guard, ...writes, ["EXEC"]] };
 }
 
-function argumentsOf({ action, delayMs, error, together = 1 }: Result): Argument[] {
+function argumentsOf({ action, delayMs, error, together = 1, attempts, task }: Result): Argument[] {
   return [
     action,
-    ...(delayMs === undefined ? [] : ["DELAY", delayMs]),
+    ...(delayMs === undefined || task !== undefined ? [] : ["DELAY", delayMs]),
+    ...(attempts === undefined ? [] : ["ATTEMPTS", attempts]),
+    ...(task === undefined ? [] : ["TASK", task]),
     ...(together > 1 ? ["TOGETHER", together] : []),
     ...(error === undefined ? [] : ["ERROR", error]),
   ];

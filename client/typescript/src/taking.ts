@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { hostname } from "node:os";
 import { setImmediate as nextTurn } from "node:timers/promises";
+import type { Admission } from "./admission.js";
 import { Attempt, linkRuns } from "./attempt.js";
 import { asMap } from "./connection.js";
 import { QueueError, ServerError } from "./errors.js";
@@ -42,6 +43,7 @@ export class Taker {
     readonly jobs: Holdings,
     readonly leases: Leases,
     readonly results: Results,
+    readonly admission: Admission,
     readonly intake: Intake,
   ) {}
 
@@ -132,6 +134,8 @@ export class Taker {
     if (limitsSuspects) take.push("SUSPECTS", suspects);
     if (alternates) take.push("RETRIES", "ALTERNATE");
     if (alternates && slots > 1 && !processes) take.push("TOGETHER", slots);
+    const tasks = alternates && this.admission.namedTasks;
+    if (tasks) take.push("TASKS", tasks.length, ...tasks);
     // After an error, the take and the results are retried separately, so that neither holds up the other.
     const done = this.#inDoubt ? [] : this.results.planForTake();
     const blockMs = done.length > 0 ? 0 : this.#blockMs(demand, suspects);
@@ -145,6 +149,7 @@ export class Taker {
     if (isLong && Array.isArray(replies[0])) replies.push(...(await jobs.send(jobs.policyLookup)));
     const [reply, policy] = replies;
     if (alternates && lacksRetries(reply)) throw reply;
+    this.admission.hasLevel10 = alternates;
     this.#inDoubt = undefined;
     this.#isIdle = blockMs > 0 && reply === null;
     jobs.updatePolicy(policy);

@@ -53,6 +53,7 @@ export class Worker {
       this.jobs,
       this.#leases,
       this.#results,
+      this.admission,
       intakeOf(new Starter(this.jobs, this.admission, this.executor), rescuer),
     );
   }

@@ -7,6 +7,7 @@ import sys
 from uuid import UUID, uuid4
 
 import pytest
+from programs import entries
 from python_programs import dead_errors, only_python
 from weir_queue import AsyncQueue, Counts, DeadJob, Fatal, Queue, Summary, current_job
 
@@ -180,3 +181,11 @@ def test_a_name_outside_the_workers_names_waits_until_it_is_dropped(db, url, que
     assert (drain(names=["mail.*"]).done, queue.counts("g").retrying) == (1, 1)
     drain(names=["mail.*"], drop_names=["bill"])
     assert db("XINFO", "POLICY", queue.name, "g")["filter"] == ["mail.*"]
+
+
+def test_the_server_enforces_the_attempts_of_a_task(db, queue) -> None:
+    queue.configure_tasks(backoff="0s")
+    queue.task(lambda: 1 / 0, name="broken", attempts=2).add()
+    assert queue.run(drain=True).failed == 2
+    [letter] = entries(db, f"{{{queue.name}}}:dead")
+    assert (letter["dead-reason"], letter["dead-deliveries"]) == ("nack", "2")

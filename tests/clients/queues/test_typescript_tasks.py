@@ -48,6 +48,7 @@ def test_a_task_has_its_own_attempts_however_they_end(app, db, queue) -> None:
     dead, reasons = queue.jobs("dead"), ["ack-timeout", "nack", "nack", "nack"]
     assert values(worker, "reason") == values(worker, "listed") == [job.reason for job in dead] == reasons
     assert dead[1].error.startswith("Error: failed (the task has used 2 of 2 attempts)\n")
+    assert [letter["dead-reason"] for letter in entries(db, f"{{{app.name}}}:dead")] == ["fatal", "nack", "nack", "nack"]
     assert "plain gets only its group's 3 attempts" in worker.log
 
 

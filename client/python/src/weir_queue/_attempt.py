@@ -29,11 +29,23 @@ class Result(NamedTuple):
     delay_ms: int | None = None
     together: int = 1
     """The size of the batch, if that has failed as a whole."""
+    attempts: int | None = None
+    """The task's own limit."""
+    task: str | None = None
+    """A task that this worker lacks. The server then chooses the delay."""
 
     def arguments(self) -> Command:
-        delay: Command = [] if self.delay_ms is None else ["DELAY", self.delay_ms]
-        together: Command = ["TOGETHER", self.together] if self.together > 1 else []
-        return [self.action, *delay, *together, *([] if self.error is None else ["ERROR", self.error])]
+        options = {
+            "DELAY": self.delay_ms if self.task is None else None,
+            "TOGETHER": self.together if self.together > 1 else None,
+            "ATTEMPTS": self.attempts,
+            "TASK": self.task,
+            "ERROR": self.error,
+        }
+        return [self.action, *(word for name, value in options.items() if value is not None for word in (name, value))]
+
+    def below_level_10(self) -> "Result":
+        return Result(self.action, self.error, self.delay_ms)
 
 
 DONE = Result("DONE")
@@ -61,6 +73,8 @@ class Attempt:
     timeout: float = math.inf
     is_last_of_task: bool = False
     """Whether the task allows no further attempt, although the group does."""
+    own_attempts: int | None = None
+    """The task's limit, if the server can enforce it."""
     needs_loop: bool = False
     has_missed_cancel: bool = False
     """Whether it was cancelled before it had a task on the loop."""
@@ -135,8 +149,10 @@ class Attempt:
 
     def conclude(self, result: Result) -> None:
         if self.is_last_of_task and result.action == "FAIL":
-            result = Result("FATAL", mark_exhausted(result.error or "", self.job.attempt, self.job.attempt))
-        self.result = result
+            error = mark_exhausted(result.error or "", self.job.attempt, self.job.attempt)
+            result = Result("FAIL" if self.own_attempts else "FATAL", error)
+        is_limited = self.own_attempts and result.action == "FAIL"
+        self.result = result._replace(attempts=self.own_attempts) if is_limited else result
 
     def has_commit(self) -> bool:
         return self.result == DONE and bool(self.job._writes)

@@ -1,6 +1,6 @@
 """Marks the error of a job whose task has no attempts left. The TypeScript library uses the same format.
 
-The server knows only the group's limit, so a worker enforces a lower one with FATAL, which records the reason `fatal`.
+Below format level 10, a worker enforces a task's limit with FATAL, which records the reason `fatal`.
 """
 
 import re

@@ -2,7 +2,7 @@
 
 import inspect
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Literal, TypedDict
 
 from ._connection import log
@@ -153,6 +153,12 @@ class Definition:
 
     def handler_of(self, job: Job[Any]) -> Handler | None:
         return (self.handler or self.tasks.get(job.name or "")) if self._has_name(job.name) else None
+
+    def known_tasks(self) -> Collection[str] | None:
+        """The names for which `handler_of` finds a handler, unless there is no end to them."""
+        if not self.handler:
+            return self.tasks
+        return self.names if self.names and not any(name.endswith("*") for name in self.names) else None
 
     def _has_name(self, name: str | None) -> bool:
         if not self.names or name is None:

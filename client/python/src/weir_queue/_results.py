@@ -72,10 +72,9 @@ class Results:
         """Records whether the server has accepted each result. An attempt without a verdict needs another request."""
         attempts = settlement.attempts
         error = next((reply for reply in replies if isinstance(reply, ServerError)), None)
-        if error and settlement.result.together > 1:
-            # A server below format level 10 rejects TOGETHER.
+        if error and (plain := settlement.result.below_level_10()) != settlement.result:
             for attempt in attempts:
-                attempt.result = settlement.result._replace(together=1)
+                attempt.result = plain
         elif settlement.is_commit and (error is None or error.code == "SETTLED"):
             verdicts.update(dict.fromkeys(attempts, True))
         elif error and not settlement.is_commit and is_removal(error):
@@ -139,7 +138,8 @@ class Results:
 
     def _is_fatal(self, attempt: Attempt) -> bool:
         action = concluded(attempt).action
-        return action == "FATAL" or (action == "FAIL" and attempt.job.attempt == self.group.attempts_max)
+        is_last = attempt.is_last_of_task or attempt.job.attempt == self.group.attempts_max
+        return action == "FATAL" or (action == "FAIL" and is_last)
 
 
 def is_first(attempt: Attempt, verdicts: dict[Attempt, bool]) -> bool:

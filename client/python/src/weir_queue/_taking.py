@@ -139,13 +139,17 @@ class Taker:
     def _send(self, take: Command, lookup: list[Command], interrupt: Interrupt | None) -> list[Any]:
         """Asks for the rules for retries of format level 10. If the server lacks them, repeats the take without."""
         if time.monotonic() >= self.lacks_retries_until:
+            tasks = self.admission.named_tasks()
+            options = self.retry_options if tasks is None else [*self.retry_options, "TASKS", len(tasks), *tasks]
             try:
-                replies = self.group.send([[*take, *self.retry_options], *lookup], SOCKET_SECONDS, interrupt)
+                replies = self.group.send([[*take, *options], *lookup], SOCKET_SECONDS, interrupt)
                 if not (isinstance(replies[0], ServerError) and LACKS_RETRIES.search(str(replies[0]))):
+                    self.admission.has_level_10 = True
                     return replies
             except UnavailableError as error:
                 if not LACKS_RETRIES.search(str(error)):
                     raise
+            self.admission.has_level_10 = False
             self.lacks_retries_until = time.monotonic() + OLD_SERVER_SECONDS
         return self.group.send([take, *lookup], SOCKET_SECONDS, interrupt)
 
