@@ -8,7 +8,7 @@ use crate::command::{Command, DeferralStep, DeliveryCommand, Key, Placement, Rul
 use crate::leader::{Budget, stream_at};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Reply};
-use crate::stream::{Fields, Flow, Group, Records, Stream};
+use crate::stream::{Fields, Flow, Group, PendingRow, Records, Stream};
 use crate::write::QueueChange;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::{boxed::Box, vec::Vec};
@@ -19,6 +19,8 @@ use weir_types::{Database, EntryId};
 
 /// The most entries that a search remembers for all ordering keys together.
 const KEYED_MAX: usize = 16_384;
+/// Expedited jobs may exceed the quota by this many even without spare memory. Other jobs cannot take that room.
+const BEYOND_QUOTA_MIN: u64 = 2;
 
 /// The search for jobs that may go first in one group.
 #[derive(Debug)]
@@ -65,7 +67,7 @@ impl JobSearch {
         let group = stream.groups.get(name)?;
         let may_expedite = machine.rules.has(Rule::ExpeditedJobs)
             && !machine.is_read_only()
-            && room(budget, stream.records()?, group).free > 0;
+            && room(budget, machine, stream.records()?, group).free > 0;
         may_expedite.then(|| JobSearch {
             database,
             key: key.clone(),
@@ -167,7 +169,7 @@ impl JobSearch {
         for firsts in self.keys.values_mut() {
             while firsts.pop_front_if(|(id, _)| is_finished(*id)).is_some() {}
         }
-        let Room { free, most } = room(budget, records, group);
+        let Room { free, most } = room(budget, machine, records, group);
         let mut entries = Vec::new();
         for (position, job) in self.jobs.iter().enumerate() {
             // Half of the room is kept for the jobs that these submit.
@@ -218,15 +220,21 @@ struct Room {
 }
 
 /// There is none while the group can start its jobs in their order.
-fn room(budget: &Budget, records: &Records, group: &Group) -> Room {
+fn room(budget: &Budget, machine: &Machine, records: &Records, group: &Group) -> Room {
     let Some(quota) = group.quota().filter(|_| group.waits_for_memory() && group.can_expedite()) else {
         return Room::default();
     };
     let most = (budget.newest_jobs() / 2).min(quota.indexed_max / 4).max(2);
     let newest = records.queued_before(EntryId::MAX).take(budget.newest_jobs() as usize);
-    let pending = newest.filter(|id| group.pending().get(*id).is_some()).count() as u64;
-    let beyond_quota = group.pending_under_quota().saturating_sub(quota.pending_max);
-    Room { free: most.saturating_sub(pending.max(beyond_quota)).min(group.room_under_max_pending()), most }
+    // A job that has failed, or waits for another worker, must not hold up the others.
+    let has_failed =
+        |id: EntryId, row: PendingRow| row.is_released() && row.deliveries > 0 || group.is_aside(id);
+    let active =
+        newest.filter(|id| group.pending().get(*id).is_some_and(|row| !has_failed(*id, row))).count();
+    let within_quota =
+        quota.pending_max.saturating_add(BEYOND_QUOTA_MIN).saturating_sub(group.pending_under_quota());
+    let affordable = within_quota.max(budget.spare_jobs(machine)).min(group.room_under_max_pending());
+    Room { free: most.saturating_sub(active as u64).min(affordable), most }
 }
 
 /// The first of `ids`, as far as one round reads them whole.

@@ -3,7 +3,7 @@
 //! The last of the memory is kept for the fan-outs of a stream's newest jobs. Those are the deepest in their tree, so a
 //! tree can always be worked off depth first.
 
-use super::{Budget, PROMISED_FREELY_DIVISOR, stream_at};
+use super::{Budget, JOB_BYTES, PROMISED_FREELY_DIVISOR, stream_at};
 use crate::command::{Command, Key, Xsettle, Xsubmit};
 use crate::machine::Machine;
 use crate::stream::{Records, Stream};
@@ -62,6 +62,11 @@ impl Budget {
         (self.memory.bytes_max / NEWEST_DIVISOR / RECORD_BYTES).clamp(4, 1024)
     }
 
+    /// How many jobs the leader may expedite beyond a group's quota. Half a pool is left for the other groups.
+    pub(crate) fn spare_jobs(&self, machine: &Machine) -> u64 {
+        self.spare_bytes(machine).saturating_sub(self.pool_size() / 2) / JOB_BYTES
+    }
+
     /// Whether `commit` must wait with its submissions. Earlier writes may add `unapplied_bytes`.
     pub(super) fn refuses_fan_outs(
         &self,
@@ -95,11 +100,12 @@ impl Budget {
         if !records.has_more_after(entry, self.newest_jobs()) {
             return Rank::Newest;
         }
-        let flow = guard.and_then(|guard| stream.groups.get(&guard.group)?.index());
-        match flow.zip(records.queued_before(EntryId::MAX).next()) {
-            Some((flow, newest)) if flow.holds_back(entry, newest) => Rank::AheadOfNewest,
-            _ => Rank::Older,
-        }
+        let is_ahead = guard.and_then(|guard| {
+            let group = stream.groups.get(&guard.group)?;
+            let mut newest = records.queued_before(EntryId::MAX).take(self.newest_jobs() as usize);
+            Some(group.index()?.holds_back(entry, newest.find(|id| group.pending().get(*id).is_none())?))
+        });
+        if is_ahead == Some(true) { Rank::AheadOfNewest } else { Rank::Older }
     }
 
     /// A fan-out waits because it would take the last memory from other clients, or because other jobs are freeing some.
@@ -120,16 +126,8 @@ impl Budget {
         // The newest ended records are kept even on a full node.
         let removable = ended.saturating_sub(self.ended_share());
         if self.is_to_blame(weight) {
-            if fan_out.rank != Rank::Older {
-                let needed = fan_out.bytes + weight / HELD_PER_BYTE_LEFT_FOR_NEWEST;
-                // If waiting jobs hold the memory, nothing but their commits can free it.
-                let is_only_way = fan_out.rank == Rank::Newest
-                    && left + removable < 2 * needed
-                    && removable <= self.ended_share()
-                    && stream.records().is_some_and(|records| self.is_full_of_waiting_jobs(records));
-                if left > needed || is_only_way {
-                    return false;
-                }
+            if fan_out.rank != Rank::Older && left > fan_out.bytes + weight / HELD_PER_BYTE_LEFT_FOR_NEWEST {
+                return false;
             }
             if room.is_some() {
                 let for_ended = self.ended_share().saturating_sub(ended);
@@ -145,12 +143,6 @@ impl Budget {
         };
         weight / HELD_PER_BYTE_LEFT > left && stream.records().is_some_and(is_freeing)
     }
-
-    /// Whether the jobs in the stream, and not those that are held, take much of the memory.
-    fn is_full_of_waiting_jobs(&self, records: &Records) -> bool {
-        let stats = records.stats();
-        stats.queued > stats.scheduled + stats.blocked && self.is_to_blame(2 * stats.queued * RECORD_BYTES)
-    }
 }
 
 /// A commit, as one of the streams to which it submits sees it.
@@ -165,7 +157,7 @@ struct FanOut {
 enum Rank {
     /// Few are newer.
     Newest,
-    /// The newest one waits for it in their ordering key. Only one key at a time thus gets the last of the memory.
+    /// The newest waiting one waits for it in their ordering key. Only one key at a time thus gets the last of the memory.
     AheadOfNewest,
     Older,
 }

@@ -7,7 +7,8 @@ use crate::base::{Validity, require, same_rows};
 use crate::command::{JobRow, SettleAction, TaskName};
 use crate::containers::{CowMap, Start, TupleSet};
 use crate::stream::{Group, Schedule, pending::PendingList};
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
+use core::iter::from_fn;
 use weir_types::EntryId;
 
 const ROW_BYTES: u64 = 40;
@@ -66,13 +67,20 @@ impl Tasks {
         }
     }
 
-    /// The jobs that are set aside for any of `known`, task by task. `None` stands for all tasks, whose jobs come in ID order.
+    /// The jobs that are set aside for any of `known`, in ID order. `None` stands for all tasks.
     fn awaiting<'a>(&'a self, known: Option<&'a [TaskName]>) -> impl Iterator<Item = EntryId> + 'a {
         self.0.iter().flat_map(move |tables| {
             let all = known.is_none().then(|| tables.aside.iter().map(|(id, _)| *id));
-            let named = known.into_iter().flatten().flat_map(|task| {
-                let rows = tables.by_task.iter_from([task.0, 0, 0]).take_while(|row| row[0] == task.0);
-                rows.map(|[_, ms, seq]| EntryId::new(ms, seq))
+            let first_from = |task: TaskName, from: EntryId| {
+                let [found, ms, seq] = tables.by_task.ceiling([task.0, from.ms, from.seq])?;
+                (found == task.0).then_some((EntryId::new(ms, seq), task))
+            };
+            let mut firsts = BTreeSet::new();
+            firsts.extend(known.into_iter().flatten().filter_map(|task| first_from(*task, EntryId::MIN)));
+            let named = from_fn(move || {
+                let (id, task) = firsts.pop_first()?;
+                firsts.extend(id.next().and_then(|from| first_from(task, from)));
+                Some(id)
             });
             all.into_iter().flatten().chain(named)
         })
@@ -145,6 +153,13 @@ impl Group {
         if self.pending().get(id).and_then(|row| row.place()?.due_ms()).is_some() {
             self.jobs.get_or_insert_default().tasks.set_aside(id, Some(task));
         }
+    }
+
+    pub(crate) fn is_aside(&self, id: EntryId) -> bool {
+        self.jobs
+            .as_ref()
+            .and_then(|jobs| jobs.tasks.0.as_ref())
+            .is_some_and(|tables| tables.aside.contains_key(&id))
     }
 
     /// Whether [`Group::end_delays`] would find a job.

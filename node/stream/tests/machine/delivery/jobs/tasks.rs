@@ -76,3 +76,14 @@ fn a_job_that_is_set_aside_goes_at_once_to_a_take_that_may_know_its_task_and_to_
         assert_eq!(shard.jobs(knowing("bill", 9)).len(), 2);
     }
 }
+
+#[test]
+fn the_oldest_job_goes_first_whatever_the_order_of_the_tasks() {
+    for mut shard in queues(3, 10) {
+        let [first, second, third] = shard.receipts("a");
+        shard.settle(aside("mail"), &[second]);
+        shard.settle(aside("resize"), &[first, third]);
+        let order = [(); 3].map(|()| shard.taken(knowing("mail resize mail", 1), "id"));
+        assert_eq!(order, ["1-0", "2-0", "3-0"]);
+    }
+}

@@ -13,6 +13,9 @@ struct Node {
     /// The jobs that have committed, by ordering key.
     commits: BTreeMap<String, Vec<EntryId>>,
     refusals: u64,
+    /// One in so many jobs without children fails, and is not retried within the test.
+    fails_every: u64,
+    leaves: u64,
 }
 
 const BUDGET: Budget = Budget {
@@ -37,8 +40,15 @@ impl Node {
         let mut shard = Shard::with_options(Rules::Level10, ack_wait(LEASE_MS), limits, Default::default());
         shard.run(Command::Configure(Settings { stream_node_max_entries: 20, ..Settings::default() }));
         shard.run(crate::delivery::retain_unacked(key("s"), true));
-        let mut node =
-            Node { shard, review: Default::default(), widths, commits: BTreeMap::new(), refusals: 0 };
+        let mut node = Node {
+            shard,
+            review: Default::default(),
+            widths,
+            commits: BTreeMap::new(),
+            refusals: 0,
+            fails_every: u64::MAX,
+            leaves: 0,
+        };
         for parent in 0..parents {
             let key = if keys > 0 { format!("k {}", parent % keys) } else { "other -".into() };
             node.apply(&xadd("s", "*", &format!("depth 0 {key}")));
@@ -94,7 +104,14 @@ impl Node {
             });
             let commit = exec(children.chain([guard(SettleAction::Done, &[receipt])]).collect());
             let machine = &self.shard.machine;
-            if BUDGET.free_bytes(machine) == 0 && BUDGET.exceeded_share(&commit, machine, 0).is_some() {
+            self.leaves += u64::from(depth == self.widths.len());
+            if depth == self.widths.len() && self.leaves.is_multiple_of(self.fails_every) {
+                self.apply(&xsettle(Xsettle {
+                    delay_ms: Some(1 << 30),
+                    ..settling(SettleAction::Fail, &[receipt])
+                }));
+            } else if BUDGET.free_bytes(machine) == 0 && BUDGET.exceeded_share(&commit, machine, 0).is_some()
+            {
                 self.refusals += 1;
                 self.apply(&xsettle(Xsettle {
                     delay_ms: Some(60_000),
@@ -154,5 +171,18 @@ fn a_tree_whose_inner_jobs_fill_the_memory_drains() {
 fn keys_with_several_fan_outs_each_drain_one_after_another() {
     let mut node = Node::new(keyed(1, None), 400, 80, &[8]);
     assert_eq!(node.drain(true), 400 * 9);
+    assert!(node.refusals > 0);
+}
+
+#[test]
+fn jobs_that_fail_do_not_keep_the_others_from_passing() {
+    let mut node = Node { fails_every: 40, ..Node::new(keyed(1, None), 400, 0, &[8]) };
+    assert_eq!(node.drain(true), 400 * 9 - 400 * 8 / 40);
+}
+
+#[test]
+fn a_tree_without_end_stops_before_other_clients_get_oom() {
+    let mut node = Node::new(keyed(1, None), 1, 0, &[30; 1000]);
+    assert!(node.drain(true) < 1000);
     assert!(node.refusals > 0);
 }

@@ -307,16 +307,10 @@ impl Group {
 
     /// Ends the delays of up to `count` jobs that are set aside for the tasks of the current take.
     fn end_delays(&mut self, count: usize, now: u64) {
-        let aside_for = |task: Option<Name>| {
-            let rows = self.pending.iter().filter(move |(_, row)| {
-                row.aside.is_some() && task.is_none_or(|task| row.aside == Some(task))
-            });
-            rows.map(|(id, row)| (*id, row.clone()))
-        };
-        let found = match self.jobs.tasks {
-            Some(tasks) => Vec::from_iter(tasks.split_whitespace().flat_map(|task| aside_for(Some(task)))),
-            None => Vec::from_iter(aside_for(None)),
-        };
+        let is_known =
+            |task: Name| self.jobs.tasks.is_none_or(|tasks| tasks.split(' ').any(|one| one == task));
+        let found = self.pending.iter().filter(|(_, row)| row.aside.is_some_and(is_known));
+        let found = Vec::from_iter(found.map(|(id, row)| (*id, row.clone())));
         let room = self.room(self.pending.values().filter(|row| row.owner.is_some()).count());
         for (id, row) in found.into_iter().take(count.min(room)) {
             self.release(id, row.deliveries, row.reason, row.at.min(now));
