@@ -92,7 +92,7 @@ export class Results {
 
   #conclude({ kind, attempts, result }: Settlement, replies: unknown[]): void {
     const refusal = replies.find((reply) => reply instanceof ServerError);
-    const plain = refusal && belowLevel10(result);
+    const plain = refusal && refusal.code !== "OOM" && belowLevel10(result);
     for (const [index, attempt] of attempts.entries()) {
       if (plain) {
         if (attempt.result === result) attempt.result = plain;

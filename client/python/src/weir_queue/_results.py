@@ -72,7 +72,7 @@ class Results:
         """Records whether the server has accepted each result. An attempt without a verdict needs another request."""
         attempts = settlement.attempts
         error = next((reply for reply in replies if isinstance(reply, ServerError)), None)
-        if error and (plain := settlement.result.below_level_10()) != settlement.result:
+        if error and error.code != "OOM" and (plain := settlement.result.below_level_10()) != settlement.result:
             for attempt in attempts:
                 attempt.result = plain
         elif settlement.is_commit and (error is None or error.code == "SETTLED"):
