@@ -1,7 +1,10 @@
 //! No key starves. While a key is ready and has no pending job, no other key is served twice at its priority level, and
-//! no key that arrives in a later round goes first. A retry counts as a turn of its key.
+//! no key that arrives in a later round goes first. A retry counts as a turn of its key, unless it may have used the turn of
+//! a less urgent lane of that key.
 
 use std::collections::BTreeMap;
+
+use weir_checker::history::Id;
 
 use super::{
     Evidence, evidence,
@@ -23,6 +26,9 @@ pub(crate) fn check(history: &History, waits: &[Wait]) -> Result<(), Evidence> {
         };
         let mut turns = BTreeMap::new();
         for (ms, job) in wait.served.iter().filter(|(_, job)| job.levels.exact() == Some(level)) {
+            if job.lender > level && is_retry(history, job.id, *ms) {
+                continue;
+            }
             if let Some((earlier_ms, earlier)) = turns.insert(job.key, (ms, job.id)) {
                 return Err(starved(format!(
                     "key {:?} had two turns: job {earlier} at {earlier_ms}, and job {} at {ms}",
@@ -37,6 +43,11 @@ pub(crate) fn check(history: &History, waits: &[Wait]) -> Result<(), Evidence> {
     Ok(())
 }
 
+fn is_retry(history: &History, job: Id, delivered_ms: u64) -> bool {
+    let mut rows = history.samples.iter().flat_map(|sample| &sample.pending);
+    rows.any(|row| row.id == job && row.delivered_ms == Some(delivered_ms) && row.attempt > 1)
+}
+
 /// When a key first had a job or a pause.
 fn first_use_ms(history: &History, key: Key) -> Option<u64> {
     let jobs = history.jobs.iter().filter(|(_, job)| job.key == Some(key)).map(|(id, _)| id.ms);
@@ -48,7 +59,10 @@ fn first_use_ms(history: &History, key: Key) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::waits::{self, examples::*},
+        super::{
+            keyed::Job,
+            waits::{self, examples::*},
+        },
         *,
     };
 
@@ -61,6 +75,22 @@ mod tests {
         assert!(passes(&history((Some(0), 3), &[(11, Some(1), 3), (12, Some(2), 3), (13, None, 3)])));
         assert!(!passes(&history((Some(0), 3), &[(11, Some(1), 3), (12, Some(1), 3)])));
         assert!(!passes(&history((Some(0), 3), &[(11, Some(1), 3), (11, Some(1), 3)])), "a retry");
+    }
+
+    #[test]
+    fn only_a_retry_may_use_the_turn_of_a_less_urgent_lane() {
+        for (per_key, attempt, is_excused) in [(2, 2, true), (2, 1, false), (1, 2, false)] {
+            let mut history = history((Some(0), 3), &[(11, Some(1), 3), (12, Some(1), 3)]);
+            history.jobs.insert(id(14), Job { key: Some(1), priority: Some(4), ..Job::default() });
+            history.ops.push((300, Op::Ack(id(14))));
+            (history.limits.per_key, history.limits.priority_ratio) = (per_key, Some(2));
+            history
+                .samples
+                .iter_mut()
+                .flat_map(|sample| &mut sample.pending)
+                .for_each(|row| row.attempt = attempt);
+            assert_eq!(passes(&history), is_excused, "{per_key} {attempt}");
+        }
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(crate) struct Contender {
     pub(crate) levels: Levels,
     /// The least urgent level that can lend it a turn. With a `PERKEY` above 1 that is used up, any lane of a key delivers
     /// that key's first retry (ADR 0047).
-    lender: u8,
+    pub(crate) lender: u8,
 }
 
 impl Wait {
