@@ -175,7 +175,7 @@ mod tests {
     use std::{collections::BTreeSet, path::Path};
 
     use super::*;
-    use crate::invariants::drills::{ALTERNATE, JOINT, KINDS, REFUND, RERUN};
+    use crate::invariants::drills::{ALTERNATE, JOINT, KINDS, REFUND, RERUN, TASKS};
 
     /// Files of invariants: name and text.
     fn files() -> Vec<(String, String)> {
@@ -215,7 +215,8 @@ mod tests {
         let names: BTreeSet<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
         let mut expected: BTreeSet<&str> = TOPICS.iter().map(|(name, _)| *name).collect();
         // These check against a model or known replies, and the integration tests break them with planted bugs.
-        let drills = KINDS.into_iter().chain([REFUND, ALTERNATE, JOINT, RERUN]).map(|kind| kind.invariant);
+        let drills =
+            KINDS.into_iter().chain([REFUND, ALTERNATE, JOINT, TASKS, RERUN]).map(|kind| kind.invariant);
         for name in [crate::invariants::LOG, crate::invariants::RAFT_GROUP].into_iter().chain(drills) {
             assert!(!bugs(name).is_empty(), "{name}");
             expected.remove(name);

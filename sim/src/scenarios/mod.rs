@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn the_swarm_draws_all_sizes_and_faults_from_milliseconds_to_minutes() {
-        let plans: Vec<Plan> = (0..1000).filter_map(|seed| Scenario::Swarm.plan(seed)).collect();
+        let plans: Vec<Plan> = (0..4000).filter_map(|seed| Scenario::Swarm.plan(seed)).collect();
         assert!((1..=9).all(|nodes| plans.iter().any(|plan| plan.nodes == nodes)));
         let lengths = || plans.iter().flat_map(|plan| &plan.faults).map(|planned| planned.fault.lasts_ms());
         assert!(lengths().any(|ms| (10..20).contains(&ms)) && lengths().any(|ms| ms > 100_000));
