@@ -22,7 +22,7 @@ impl Model {
     pub(crate) fn expedite(&mut self, name: Name, id: Id) -> (Option<String>, u8) {
         let group = self.groups.get_mut(name).unwrap();
         let (flow, key) = (&group.flow, group.flow.key_of[&id].clone());
-        let placed = (key.clone(), flow.level_of[&id] as u8);
+        let placed = (key.clone(), flow.level_of[&id]);
         let is_free = key.is_none()
             || flow.of(&key, &flow.queued)[0] == id
                 && group.has_room(&key)
