@@ -38,6 +38,7 @@ async fn cover_stalls(env: Env, peers: Peers, groups: Registry, mut ended: onesh
         if wake_at.elapsed() >= every / 2 {
             mark!("peer server was stalled");
             resumed_at = Instant::now();
+            peers.was_paused(wake_at);
         }
         let mut is_busy = false;
         for group in groups.all() {

@@ -248,6 +248,11 @@ impl Path {
         }
     }
 
+    /// This process has not run since `began`, so it would have been late with any reply to the peer.
+    pub(crate) fn was_paused(&self, began: Instant) {
+        self.late_replies.lock().record_pause(began, Instant::now(), self.local.vitals.tolerance());
+    }
+
     fn record_lateness(&self, began: Instant, now: Instant) {
         let is_loaded = !self.backlog().is_zero() || !self.local.queue_delay().is_zero();
         self.late_replies.lock().record(began, now, self.local.vitals.tolerance(), is_loaded);

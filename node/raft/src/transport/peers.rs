@@ -149,6 +149,12 @@ impl Peers {
         self.path(to).speed()
     }
 
+    /// Counts a pause of this process as a late reply on every link. Peers may miss it, because their calls to a node that
+    /// pauses regularly fall into step with it.
+    pub(crate) fn was_paused(&self, began: Instant) {
+        self.0.peers.read().values().for_each(|peer| peer.dialer.path.was_paused(began));
+    }
+
     /// Lets all links learn their best round trip again.
     #[doc(hidden)]
     pub fn forget_link_speeds(&self) {

@@ -92,6 +92,13 @@ impl LateReplies {
         }
     }
 
+    /// Adds a pause of this process. One within the tolerance is no evidence that the link is fast.
+    pub(crate) fn record_pause(&mut self, began: Instant, now: Instant, tolerance: Duration) {
+        if self.best.is_some_and(|best| now.saturating_duration_since(began) > best * 2 + tolerance) {
+            self.record(began, now, tolerance, false);
+        }
+    }
+
     pub(crate) fn speed(&self, now: Instant) -> LinkSpeed {
         let late = self.late.iter().filter(|(at, _)| now < *at + WINDOW).count();
         let very_late = self.very_late.iter().filter(|at| now < **at + WINDOW).count();
@@ -267,6 +274,23 @@ mod tests {
     fn rare_delays_make_a_link_slow_only_if_they_are_long() {
         let with = |delay_ms| speed_after(&[&[1][..], &[50; 20], &[delay_ms]].concat().repeat(3), false);
         assert_eq!((with(150), with(250)), (LinkSpeed::Doubtful, LinkSpeed::Slow));
+    }
+
+    #[test]
+    fn repeated_pauses_make_a_link_slow_although_all_round_trips_fall_between_them() {
+        let with = |pause_ms| {
+            let (mut replies, mut now) = (LateReplies::default(), Instant::now());
+            let (trip, tolerance) = (Duration::from_millis(1), Duration::from_millis(100));
+            replies.record_exact(trip);
+            for _ in 0..LATE_REPLIES_MIN {
+                let resumed = now + Duration::from_millis(pause_ms);
+                replies.record_pause(now, resumed, tolerance);
+                now = resumed + trip;
+                replies.record(resumed, now, tolerance, false);
+            }
+            replies.speed(now)
+        };
+        assert_eq!((with(90), with(470)), (LinkSpeed::Normal, LinkSpeed::Slow));
     }
 
     #[test]
