@@ -21,6 +21,8 @@ use weir_types::{Database, EntryId};
 const KEYED_MAX: usize = 16_384;
 /// Expedited jobs may exceed the quota by this many even without spare memory. Other jobs cannot take that room.
 const BEYOND_QUOTA_MIN: u64 = 2;
+/// This fraction of the usual number of jobs is expedited while the others are postponed.
+const BESIDE_POSTPONED_DIVISOR: u64 = 8;
 
 /// The search for jobs that may go first in one group.
 #[derive(Debug)]
@@ -229,12 +231,19 @@ fn room(budget: &Budget, machine: &Machine, records: &Records, group: &Group) ->
     // A job that has failed, or waits for another worker, must not hold up the others.
     let has_failed =
         |id: EntryId, row: PendingRow| row.is_released() && row.deliveries > 0 || group.is_aside(id);
-    let active =
-        newest.filter(|id| group.pending().get(*id).is_some_and(|row| !has_failed(*id, row))).count();
+    let (mut unfinished, mut active) = (0, 0);
+    for row in newest.filter_map(|id| group.pending().get(id).filter(|row| !has_failed(id, *row))) {
+        unfinished += 1;
+        active += u64::from(row.place().and_then(|place| place.due_ms()) <= Some(machine.last_stamp_ms()));
+    }
+    // Postponed jobs may be refused fan-outs, which must not use up the reserve. While there is plenty, a few others pass them.
+    let spare = budget.spare_jobs(machine);
+    let beside_postponed = if spare > most { most.div_ceil(BESIDE_POSTPONED_DIVISOR) } else { 0 };
+    let free = most.saturating_sub(unfinished).max(beside_postponed.saturating_sub(active));
     let within_quota =
         quota.pending_max.saturating_add(BEYOND_QUOTA_MIN).saturating_sub(group.pending_under_quota());
-    let affordable = within_quota.max(budget.spare_jobs(machine)).min(group.room_under_max_pending());
-    Room { free: most.saturating_sub(active as u64).min(affordable), most }
+    let affordable = within_quota.max(spare).min(group.room_under_max_pending());
+    Room { free: free.min(affordable), most }
 }
 
 /// The first of `ids`, as far as one round reads them whole.

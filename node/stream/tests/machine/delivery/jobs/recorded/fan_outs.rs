@@ -15,6 +15,7 @@ struct Node {
     refusals: u64,
     /// One in so many jobs without children fails, and is not retried within the test.
     fails_every: u64,
+    failure: SettleAction,
     leaves: u64,
 }
 
@@ -47,6 +48,7 @@ impl Node {
             commits: BTreeMap::new(),
             refusals: 0,
             fails_every: u64::MAX,
+            failure: SettleAction::Fail,
             leaves: 0,
         };
         for parent in 0..parents {
@@ -108,7 +110,7 @@ impl Node {
             if depth == self.widths.len() && self.leaves.is_multiple_of(self.fails_every) {
                 self.apply(&xsettle(Xsettle {
                     delay_ms: Some(1 << 30),
-                    ..settling(SettleAction::Fail, &[receipt])
+                    ..settling(self.failure, &[receipt])
                 }));
             } else if BUDGET.free_bytes(machine) == 0 && BUDGET.exceeded_share(&commit, machine, 0).is_some()
             {
@@ -175,9 +177,11 @@ fn keys_with_several_fan_outs_each_drain_one_after_another() {
 }
 
 #[test]
-fn jobs_that_fail_do_not_keep_the_others_from_passing() {
-    let mut node = Node { fails_every: 40, ..Node::new(keyed(1, None), 400, 0, &[8]) };
-    assert_eq!(node.drain(true), 400 * 9 - 400 * 8 / 40);
+fn jobs_that_fail_or_are_postponed_do_not_keep_the_others_from_passing() {
+    for failure in [SettleAction::Fail, SettleAction::Silent] {
+        let mut node = Node { fails_every: 40, failure, ..Node::new(keyed(1, None), 400, 0, &[8]) };
+        assert_eq!(node.drain(true), 400 * 9 - 400 * 8 / 40, "{failure:?}");
+    }
 }
 
 #[test]
