@@ -78,6 +78,30 @@ async fn a_failed_job_goes_to_the_newest_connection_of_a_blocked_worker() {
 }
 
 #[tokio::test]
+async fn jobs_that_are_set_aside_wake_the_blocked_takes_that_know_their_task() {
+    let cluster = start(1, ONE_SHARD).await;
+    let mut client = connect(&cluster, 0).await;
+    create_queue(&mut client).await;
+    let (first, second) = (new_job(&mut client).await, new_job(&mut client).await);
+    let mut workers = Vec::new();
+    for (count, options) in (1..).zip(["TASKS 1 bill", "TASKS 2 bill mail", "SUSPECTS 0"]) {
+        let mut worker = connect(&cluster, 0).await;
+        worker.send(&words(&format!("XTAKE {{j}} g w{count} BLOCK 0 {options}"))).await.unwrap();
+        wait_until("the take blocks", async || {
+            metric(&cluster, 0, "weir_waiters", &[]).await == Some(f64::from(count))
+        })
+        .await;
+        workers.push(worker);
+    }
+    let settle = format!("XSETTLE {{j}} g UNSTARTED TASK mail RECEIPTS 2 {first} {second} => [ok, ok]");
+    script(&mut client, &settle).await;
+    for worker in &mut workers[1..] {
+        assert_eq!(receive(worker).await.matches("attempt, 1").count(), 1);
+    }
+    script(&mut client, "XPENDING {j} g => [2, ?-?, ?-?, [[w2, 1], [w3, 1]]]").await;
+}
+
+#[tokio::test]
 async fn thousands_of_receipts_are_settled_in_parts_but_guarded_as_one() {
     let cluster = start(1, ONE_SHARD).await;
     let mut client = connect(&cluster, 0).await;

@@ -104,17 +104,36 @@ impl Waiters {
                     Ready::Nothing => self.watch_retries(machine, key, &awaited),
                     Ready::For(count) => {
                         let (except, until_ms) = machine.passed_over(now_ms, key.0, &key.1, &awaited).unzip();
-                        let woken = self.take_first(key, awaited, count, |_| 1, except);
+                        let woken = self.take_first(key, awaited.clone(), count, |_| 1, except);
                         self.ready.extend(woken);
                         if let Some(until_ms) = until_ms.filter(|_| self.by_key.contains_key(key)) {
                             self.retries.insert(key, until_ms);
                         }
                     }
-                    Ready::Gone(reply) => self.reply_to_each(key, awaited, &reply),
+                    Ready::Gone(reply) => self.reply_to_each(key, awaited.clone(), &reply),
                 }
+                self.wake_for_job_aside(machine, key, &awaited);
             }
         }
         !self.ready.is_empty()
+    }
+
+    /// Wakes the longest-waiting take that may know the task of a job that is set aside. Applying it wakes the next one.
+    fn wake_for_job_aside(&mut self, machine: &Machine, key: &AwaitedKey, awaited: &Awaited) {
+        let queue = Some(awaited.clone());
+        loop {
+            let takes =
+                self.tickets(key, &queue).filter_map(|ticket| match &self.by_ticket.get(&ticket)?.kind {
+                    WaiterKind::Taker(command) => Some((ticket, command)),
+                    WaiterKind::Plain { .. } => None,
+                });
+            let Some(ticket) = machine.first_with_job_aside((key.0, &key.1), awaited, takes) else { return };
+            if !self.skip_if_silent(ticket)
+                && let Some(woken) = self.resubmit(ticket)
+            {
+                return self.ready.push(woken);
+            }
+        }
     }
 
     /// Takes the clients that `count` new elements in `key` will serve. Every consumer group of a stream

@@ -1,6 +1,7 @@
 //! Whether a blocked command can be served now, or when it can be.
 
-use crate::command::{Awaited, Key};
+use super::stream_at;
+use crate::command::{Awaited, Command, Key};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply};
 use crate::values::{List, SortedSet, Typed};
@@ -51,6 +52,28 @@ impl Machine {
             Ok(count) => Ready::For(count),
             Err(refusal) => Ready::Gone(Reply::Error(refusal)),
         }
+    }
+
+    /// Returns the first of the blocked `takes` that would find a job that is set aside, which [`Machine::ready`] does not count.
+    #[doc(hidden)]
+    pub fn first_with_job_aside<'a, T>(
+        &self,
+        (database, key): (Database, &Key),
+        awaited: &Awaited,
+        mut takes: impl Iterator<Item = (T, &'a Command)>,
+    ) -> Option<T> {
+        let (Awaited::Entries { group, .. } | Awaited::OrdinaryEntries(group)) = awaited else { return None };
+        let group =
+            stream_at(self, database, key)?.groups.get(group).filter(|group| group.has_jobs_aside(None))?;
+        // Most workers have the same tasks, and comparing those is faster than looking each one up.
+        let mut in_vain = None;
+        let found = takes.find(|(_, command)| {
+            let known = command.known_tasks();
+            command.job_take().is_some_and(|(take, _)| take.read.count != Some(0))
+                && in_vain.replace(known) != Some(known)
+                && group.has_jobs_aside(known)
+        });
+        found.map(|(first, _)| first)
     }
 
     /// When a command that is blocked on `key` can next get a retry, in Unix milliseconds.

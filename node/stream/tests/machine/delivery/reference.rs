@@ -66,13 +66,6 @@ impl Run {
     }
 
     fn step(&mut self, step: &Step) -> Result<(), String> {
-        // Only a take that arrives looks for these jobs.
-        let has_jobs_aside = self
-            .model
-            .groups
-            .values()
-            .flat_map(|group| group.pending.values())
-            .any(|row| row.aside.is_some());
         let (expected, shard) = (self.model.run(step), &mut self.shard);
         shard.now_ms = self.model.now;
         if matches!(step, Step::Schedule { .. }) {
@@ -92,9 +85,20 @@ impl Run {
                 same("a blocked reader wakes", matches!(ready, Ready::For(_)), true)?;
             }
             Step::In(group, GroupStep::Job(JobStep::Take { suspects: Some(0), token: None, .. }))
-                if expected.starts_with('[') && !has_jobs_aside =>
+                if expected.starts_with('[') =>
             {
-                same("a take without suspects wakes", has_ordinary_jobs(shard, group), true)?;
+                let (take, awaited) =
+                    (command_of(step, &self.model, &shard.machine), Awaited::OrdinaryEntries(key(group)));
+                let aside = shard.machine.first_with_job_aside(
+                    (Database::ZERO, &key("s")),
+                    &awaited,
+                    [((), &take)].into_iter(),
+                );
+                same(
+                    "a take without suspects wakes",
+                    has_ordinary_jobs(shard, group) || aside.is_some(),
+                    true,
+                )?;
             }
             _ => {}
         }
