@@ -47,6 +47,7 @@ struct Backup {
 
 pub(super) async fn run(mut me: Worker) {
     let (mut restored, mut shard, mut lapsed) = (Vec::new(), 0, 0);
+    let mut late_opens = Vec::new();
     'work: while me.again().await {
         let tag = format!("{{r{}}}", restored.len() + lapsed);
         let mut backup = Backup::new(tag, me.client.rng().random_range(1..12));
@@ -56,7 +57,7 @@ pub(super) async fn run(mut me: Worker) {
         }
         loop {
             let id = me.stage.recorder.token();
-            let done = load(&mut me, &backup, shard, id).await;
+            let done = load(&mut me, &backup, (shard, id), &mut late_opens).await;
             end(&mut me, shard, id).await;
             match done {
                 Some(Attempt::Completed) => break,
@@ -77,6 +78,11 @@ pub(super) async fn run(mut me: Worker) {
         me.stage.recorder.count_events("restores with records", u64::from(backup.jobs.is_some()));
         restored.push(backup);
     }
+    // A shard remembers only its last few loads, so an OPEN that a cut has held back can reopen an older one. Dead letters
+    // would wait until that has lapsed.
+    for (shard, id) in late_opens {
+        end(&mut me, shard, id).await;
+    }
     for backup in &restored {
         verify(&mut me, backup, true).await;
     }
@@ -87,14 +93,20 @@ pub(super) fn may_have_lapsed(renewed: Instant) -> bool {
     renewed.elapsed() >= Duration::from_millis(LOAD_IDLE_MS_MAX)
 }
 
-/// Returns `None` if the shard cannot take the backup now.
-async fn load(me: &mut Worker, backup: &Backup, shard: u32, id: u64) -> Option<Attempt> {
+/// Returns `None` if the shard cannot take the backup now. Adds the load to `late_opens` if an OPEN may still arrive.
+async fn load(
+    me: &mut Worker,
+    backup: &Backup,
+    (shard, id): (u32, u64),
+    late_opens: &mut Vec<(u32, u64)>,
+) -> Option<Attempt> {
     let (mut sequence, mut renewed) = (0.., Instant::now());
     let mut step = |verb: &str, args: &[&str]| {
         let numbers = [u64::from(shard), id, sequence.next().unwrap_or(0)].map(|number| number.to_string());
         [words(&["WEIR", "LOAD", verb]), numbers.to_vec(), words(args)].concat()
     };
-    let Value::Array(bounds) = request(me, step("OPEN", &[]), None).await.ok()? else { return None };
+    let opened = request_with(me, step("OPEN", &[]), None, || late_opens.push((shard, id))).await;
+    let Value::Array(bounds) = opened.ok()? else { return None };
     let bounds = bounds.iter().map(|bound| Reply::Int(if let Value::Int(slot) = bound { *slot } else { -1 }));
     SlotSet::from_reply(&Reply::Array(bounds.collect()))
         .filter(|slots| slots.contains(key_slot(backup.tag.as_bytes())))?;
@@ -147,10 +159,23 @@ pub(super) async fn request(
     command: Vec<String>,
     payload: Option<Vec<u8>>,
 ) -> Result<Value, ErrorReply> {
+    request_with(me, command, payload, || ()).await
+}
+
+/// The same, but calls `on_unknown` for each attempt that got no reply.
+async fn request_with(
+    me: &mut Worker,
+    command: Vec<String>,
+    payload: Option<Vec<u8>>,
+    mut on_unknown: impl FnMut(),
+) -> Result<Value, ErrorReply> {
     let args: Vec<Vec<u8>> = command.iter().map(|word| word.clone().into_bytes()).chain(payload).collect();
     loop {
         let fate = me.client.attempt("load", &args).await;
         me.stage.trace.line(&me.name, format_args!("{} > {fate:?}", command.join(" ")));
+        if matches!(fate, Fate::Unknown(_)) {
+            on_unknown();
+        }
         match fate {
             Fate::Done(value) => return Ok(value),
             Fate::Refused(error) if !is_passing(&error) => return Err(ErrorReply(error)),
