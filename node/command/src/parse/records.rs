@@ -121,7 +121,25 @@ pub(crate) fn xjob(args: &[Bytes]) -> Parsed {
         (parts[at], rest) = (true, after);
     }
     let [notes, inputs, fields] = parts;
-    Ok(read(&args[1], RecordQuery::Jobs { ids: counted_ids(rest)?, notes, inputs, fields }))
+    let query = match rest {
+        [word, count, names @ ..] if is(word, "UNIQUE") || is(word, "DEBOUNCE") => {
+            if !(1..=JOB_IDS_MAX).contains(&names.len()) || unsigned(count) != Some(names.len() as u64) {
+                return Err(format!(
+                    "ERR UNIQUE or DEBOUNCE comes last, and takes a count from 1 to {JOB_IDS_MAX} followed by that many names"
+                )
+                .into());
+            }
+            RecordQuery::Named {
+                names: job_ids(names)?,
+                is_unique: is(word, "UNIQUE"),
+                notes,
+                inputs,
+                fields,
+            }
+        }
+        _ => RecordQuery::Jobs { ids: counted_ids(rest)?, notes, inputs, fields },
+    };
+    Ok(read(&args[1], query))
 }
 
 pub(crate) fn xcancel(args: &[Bytes]) -> Parsed {

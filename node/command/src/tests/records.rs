@@ -153,6 +153,7 @@ fn mistakes_are_refused_with_the_cause() {
         ("XSUBMIT s g a AFTER 1 b c FIELDS 1 f v", "the count of AFTER"),
         ("XJOB s a", "Usage: XJOB key [NOTES]"),
         ("XJOB s IDS 1 a NOTES", "IDS comes last"),
+        ("XJOB s UNIQUE 2 a", "UNIQUE or DEBOUNCE comes last"),
         ("XCANCEL s IDS 2 a", "that many job IDs"),
         ("XSETTLE s g DONE NOTE n v RECEIPTS 2 1-0:1 2-0:2", "NOTE needs exactly one receipt"),
         ("XSETTLE s g DONE EACHNOTE n 1 v RECEIPTS 2 1-0:1 2-0:2", "one value for each receipt"),

@@ -347,6 +347,7 @@ impl DeliveryQuery {
                 Format::Corrections
             }
             Self::BlockedKeys { .. } | Self::OneKey { .. } | Self::Entry { .. } => Format::Level8,
+            Self::Records { query: RecordQuery::Named { .. }, .. } => Format::Level10,
             Self::SeriesByToken { .. } | Self::Records { .. } => Format::Level9,
         }
     }

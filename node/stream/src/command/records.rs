@@ -117,6 +117,8 @@ pub enum RecordQuery {
     Summary,
     /// XINFO JOBS with a list. Clients see the cursor `from` as two numbers with a hyphen, like an entry ID.
     List { list: JobList, from: Option<(u64, u64)>, count: u64 },
+    /// XJOB with UNIQUE or DEBOUNCE, from format level 10.
+    Named { names: Vec<Bytes>, is_unique: bool, notes: bool, inputs: bool, fields: bool },
 }
 
 /// The jobs that XINFO JOBS can list.

@@ -165,7 +165,8 @@ fn record_steps(stream: &Stream, query: &RecordQuery) -> u64 {
     match query {
         RecordQuery::Summary => 1,
         RecordQuery::List { count, .. } => *count,
-        RecordQuery::Jobs { ids, notes, inputs, fields } => {
+        RecordQuery::Jobs { ids, notes, inputs, fields }
+        | RecordQuery::Named { names: ids, notes, inputs, fields, .. } => {
             let records = stream.records().filter(|_| *notes || *inputs || *fields);
             let bytes = records.map_or(0, |records| records.memory_bytes() + records.details.cold.bytes);
             let details = (bytes / STEP_BYTES).min(DETAIL_STEPS);

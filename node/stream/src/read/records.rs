@@ -26,9 +26,14 @@ impl Machine {
         let (stream, empty) = (self.keyspace.stream(key)?, Records::default());
         let records = stream.and_then(Stream::records).unwrap_or(&empty);
         match query {
-            RecordQuery::Jobs { ids, notes, inputs, fields } => {
+            RecordQuery::Jobs { ids, notes, inputs, fields }
+            | RecordQuery::Named { names: ids, notes, inputs, fields, .. } => {
                 let show = |id: &[u8]| {
-                    let (_, record) = records.find(id).filter(|_| !meter.is_exceeded())?;
+                    let record = match query {
+                        RecordQuery::Named { is_unique, .. } => records.newest_named(id, *is_unique),
+                        _ => records.find(id).map(|(_, record)| record),
+                    };
+                    let record = record.filter(|_| !meter.is_exceeded())?;
                     let mut pairs = show_job((stream?, records), record, self.rules, meter);
                     pairs.extend(notes.then(|| ("notes", show_notes(records, record, meter))));
                     pairs.extend(inputs.then(|| ("inputs", show_inputs(records, record, meter))));

@@ -34,7 +34,7 @@ frozen! {
     RecordCommand: Submit Cancel Configure Shrink Save Release;
     Saving: Offload DropDetails Forget;
     JobRelation: Unique Debounce After;
-    RecordQuery: Jobs Summary List;
+    RecordQuery: Jobs Summary List Named;
     JobList: Scheduled Blocked Ended;
     SettleAction: Done Fail Fatal Silent Renew Unstarted FailWith SilentWith UnstartedWith;
     JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect Follows Joint

@@ -12,12 +12,16 @@ use alloc::vec::Vec;
 /// The latest time that a reply can hold.
 const TIME_MS_MAX: u64 = i64::MAX as u64;
 
+/// See [`Part::Name`].
+fn stored_name(name: &[u8], is_unique: bool) -> Vec<u8> {
+    [if is_unique { b"u" } else { b"d" }, name].concat()
+}
+
 impl Xsubmit {
-    /// See [`Part::Name`].
     fn name(&self) -> Vec<u8> {
         match &self.relation {
-            Some(JobRelation::Unique(name)) => [b"u", &name[..]].concat(),
-            Some(JobRelation::Debounce(name, _)) => [b"d", &name[..]].concat(),
+            Some(JobRelation::Unique(name)) => stored_name(name, true),
+            Some(JobRelation::Debounce(name, _)) => stored_name(name, false),
             Some(JobRelation::After(_)) | None => Vec::new(),
         }
     }
@@ -43,6 +47,12 @@ impl Xsubmit {
 }
 
 impl Records {
+    /// The newest unfinished job with this name of UNIQUE or DEBOUNCE.
+    pub(crate) fn newest_named(&self, name: &[u8], is_unique: bool) -> Option<&JobRecord> {
+        let name = stored_name(name, is_unique);
+        self.get(self.named(&name, true).or_else(|| self.named(&name, false))?)
+    }
+
     /// The job into which a submission with this name merges.
     fn merge_target(&self, submit: &Xsubmit, name: &[u8], rules: Rules) -> Option<u64> {
         let is_unique = matches!(submit.relation, Some(JobRelation::Unique(_)));
