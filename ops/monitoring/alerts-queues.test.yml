@@ -349,14 +349,12 @@ tests:
   # The query of docs/containers.md, before and after the first worker has created the group.
   - interval: 1m
     input_series:
-      - { series: 'weir_group_ready_entries{stream="emails"}', values: 30 stale }
-      - { series: 'weir_group_running_entries{stream="emails"}', values: 0 stale }
-      - { series: 'weir_group_ready_entries{stream="emails",group="workers"}', values: _ 0 }
-      - { series: 'weir_group_running_entries{stream="emails",group="workers"}', values: _ 4 }
+      - { series: 'weir_group_wanted_slots{stream="emails"}', values: 30 stale }
+      - { series: 'weir_group_wanted_slots{stream="emails",group="workers"}', values: _ 4 }
     promql_expr_test:
-      - expr: max(weir_group_ready_entries{stream="emails", group=~"workers|"} + weir_group_running_entries)
+      - expr: max(weir_group_wanted_slots{stream="emails", group=~"workers|"})
         eval_time: 0m
         exp_samples: [{ labels: "{}", value: 30 }]
-      - expr: max(weir_group_ready_entries{stream="emails", group=~"workers|"} + weir_group_running_entries)
+      - expr: max(weir_group_wanted_slots{stream="emails", group=~"workers|"})
         eval_time: 1m
         exp_samples: [{ labels: "{}", value: 4 }]

@@ -1,7 +1,7 @@
 //! Whether a group's jobs can start, are failing, or were lost.
 
 use super::{GroupView, StreamSummary};
-use crate::command::UNKNOWN_TASK;
+use crate::command::{Key, UNKNOWN_TASK};
 use crate::stream::{PendingRow, Place, ROW_BYTES, RecordStats};
 
 /// The most pending entries that one count examines.
@@ -27,10 +27,31 @@ impl GroupView<'_> {
     pub fn ready(&self, lag: u64, now_ms: u64) -> u64 {
         let (group, lag) = (self.group, if self.is_index_clogged() { 0 } else { lag });
         let (new, parked) =
-            group.index().map_or((lag, 0), |flow| flow.count_ready(lag, group.room_after_failure()));
+            group.index().map_or((lag, 0), |flow| flow.count_ready(lag, group.room_after_failure(), None));
         let due =
             group.offered_retries(now_ms, None, None).take(ROWS_MAX).filter(|id| group.may_redeliver(*id));
         new.min(group.room()).saturating_add(parked + due.count() as u64).min(group.room_for_retries())
+    }
+
+    /// Estimates how many jobs would be running if workers were plentiful and each job took `run_ms`. Unlike
+    /// [`GroupView::ready`], that includes the jobs which a rate lets start while the first ones run.
+    pub fn wanted_slots(&self, lag: u64, now_ms: u64, run_ms: u64) -> u64 {
+        let (group, running) = (self.group, self.running());
+        let at_once = running.saturating_add(self.ready(lag, now_ms));
+        let Some(flow) = group.flow().filter(|_| !self.is_index_clogged()) else { return at_once };
+        let (new, parked) = group
+            .index()
+            .map_or((lag, 0), |flow| flow.count_ready(lag, group.room_after_failure(), Some(run_ms)));
+        let new = new.min(group.room_under_max_pending()).min(group.room_in_quota());
+        let due =
+            group.offered_retries(now_ms, None, None).take(ROWS_MAX).filter(|id| group.may_redeliver(*id));
+        let unthrottled = new.saturating_add(running + parked + due.count() as u64);
+        at_once.max(unthrottled.min(flow.sustained(run_ms)))
+    }
+
+    /// The dead-letter stream of its policy.
+    pub fn dead_letter_key(&self) -> Option<&Key> {
+        self.group.policy()?.dead_letter.as_ref()
     }
 
     /// The number of pending entries that a consumer has.

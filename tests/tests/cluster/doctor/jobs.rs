@@ -63,11 +63,13 @@ async fn each_kind_of_trouble_is_reported_until_it_is_repaired() {
     assert_eq!(found_on(&report, "stream"), set(&[&lasting[..], &repaired].concat()), "{report:#}");
     assert_eq!(cases(&report, "dead-letters")[0]["severity"], "warning");
     assert_eq!(cases(&report, "lost-jobs")[0]["severity"], "critical");
+    run_all(c, ["XGROUP CREATE {dead}:dead on-dead:g 0"]).await;
     let page = Page::scrape(&cluster, 0).await;
     let of = |name: &str, stream| page.value(&format!("weir_group_{name}"), &[("stream", stream)]);
     let ready =
         ["new", "keyless", "wide", "deserted", "failing", "blocked"].map(|key| of("ready_entries", key));
     assert_eq!(ready, [3.0, 249.0, 49.0, 2.0, 0.0, 0.0]);
+    assert_eq!(["new", "wide", "dead"].map(|key| of("wanted_slots", key)), [3.0, 50.0, 20.0]);
     assert_eq!((of("backlog", "new"), of("blocking_dead_letters", "blocked")), (3.0, 1.0));
     assert_eq!(of("lost_total", "lossy") + of("backlog", "lossy"), 250.0);
     let listed = |reply: String| serde_json::from_str::<Value>(&reply).unwrap();

@@ -46,7 +46,8 @@ pub(super) fn metrics(
         listed.streams += 1;
         if stream.awaits_group() {
             let (unnamed, length) = (NameLabel::new("group", b""), stream.length());
-            let backlog = Backlog { lag: Some(length), all: length, ready: length, running: 0 };
+            let backlog =
+                Backlog { lag: Some(length), all: length, ready: length, running: 0, wanted: length };
             backlog_metrics(page, &unnamed.after(&labels), backlog);
         }
 
@@ -58,15 +59,21 @@ pub(super) fn metrics(
             let lag = group.lag(&mut blocks_left);
             let lag_max = lag.unwrap_or_else(|| stream.length());
             let (all, ready) = (lag_max.saturating_add(group.pending()), group.ready(lag_max, now_ms));
-            backlog_metrics(page, &labels, Backlog { lag, all, ready, running: group.running() });
+            let times = group
+                .has_issued_receipts()
+                .then(|| times.total(GroupHash::new(selected.database, &selected.key, group.name())));
+            let letters = group.dead_letter_key().and_then(|key| machine.stream_summary(key));
+            let wanted = group
+                .wanted_slots(lag_max, now_ms, run_ms(group, times.as_ref(), now_ms))
+                .saturating_add(letters.map_or(0, |letters| callback_slots(letters, group, now_ms)));
+            backlog_metrics(page, &labels, Backlog { lag, all, ready, running: group.running(), wanted });
             distance_metrics(page, &labels, group);
             pending_metrics(page, &labels, group, *pending_trimmed, now_ms);
             if let Some(stats) = group.policy_stats() {
                 policy_metrics(page, &labels, stats);
                 job_metrics(page, &labels, group, lag_max);
             }
-            if group.has_issued_receipts() {
-                let times = times.total(GroupHash::new(selected.database, &selected.key, group.name()));
+            if let Some(times) = times {
                 time_metrics(page, &labels, group, &times, now_ms);
             }
             group.flow_stats().into_iter().for_each(|stats| flow_metrics(page, &labels, stats));
@@ -218,6 +225,21 @@ struct Backlog {
     all: u64,
     ready: u64,
     running: u64,
+    wanted: u64,
+}
+
+/// How long the group's jobs take: the mean so far, or until one has ended the age of the oldest.
+fn run_ms(group: GroupView<'_>, times: Option<&GroupTimes>, now_ms: u64) -> u64 {
+    let mean_ms = times.and_then(|times| times.running.sum_ms.checked_div(times.running.counts.iter().sum()));
+    mean_ms.unwrap_or_else(|| group.oldest_attempt_ms().map_or(0, |at_ms| now_ms.saturating_sub(at_ms)))
+}
+
+/// The calls of the libraries' callback for the dead jobs of `group` that are running or could start.
+fn callback_slots(letters: StreamSummary<'_>, group: GroupView<'_>, now_ms: u64) -> u64 {
+    let Some(callback) = letters.group_view(&[b"on-dead:", group.name()].concat()) else { return 0 };
+    let mut blocks_left = LAG_BLOCKS_PER_GROUP;
+    let lag = callback.lag(&mut blocks_left).unwrap_or_else(|| letters.length());
+    callback.running().saturating_add(callback.ready(lag, now_ms))
 }
 
 fn backlog_metrics(page: &mut Page, labels: &Labels<'_>, backlog: Backlog) {
@@ -229,6 +251,9 @@ fn backlog_metrics(page: &mut Page, labels: &Labels<'_>, backlog: Backlog) {
     let help = "New entries and due retries that could start now, given pauses, ordering keys and limits.";
     page.gauge("weir_group_ready_entries", help, labels, backlog.ready);
     page.gauge("weir_group_running_entries", "Pending entries that a consumer has.", labels, backlog.running);
+    let help =
+        "Jobs and callbacks for dead jobs that would be running with enough workers. Use it for autoscaling.";
+    page.gauge("weir_group_wanted_slots", help, labels, backlog.wanted);
 }
 
 fn distance_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>) {

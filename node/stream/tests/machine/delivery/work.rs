@@ -23,6 +23,25 @@ fn backlog(rules: Rules, change: PolicyChange, limits: LimitsChange) -> Shard {
 }
 
 #[test]
+fn a_rate_wants_as_many_slots_as_it_keeps_busy() {
+    let rate = Some(Rate { count: 1, window_ms: 1000 });
+    let wanted = |shard: &Shard, run_ms| {
+        view(shard).wanted_slots(view(shard).lag(&mut 1000).unwrap(), shard.now_ms, run_ms)
+    };
+    let mut shard = backlog(Rules::Level10, ack_wait(600_000), LimitsChange { rate, ..Default::default() });
+    assert_eq!((shard.take(9).len(), ready(&shard)), (1, 0));
+    assert_eq!([0, 90_000, 900_000].map(|run_ms| wanted(&shard, run_ms)), [1, 90, 300]);
+
+    // The 100 jobs without a key have no rate.
+    let mut shard = backlog(Rules::Level10, ack_wait(600_000), keyed(5, rate));
+    shard.lead(0);
+    assert_eq!((shard.take(1000).len(), ready(&shard)), (110, 0));
+    assert_eq!([0, 3000, 90_000].map(|run_ms| wanted(&shard, run_ms)), [110, 130, 150]);
+    shard.run(pause_key("1", None));
+    assert_eq!(wanted(&shard, 90_000), 146);
+}
+
+#[test]
 fn as_many_jobs_are_ready_as_a_read_delivers() {
     let rate = Some(Rate { count: 4, window_ms: 60_000 });
     for limits in [LimitsChange::default(), keyed(1, None), keyed(5, None), keyed(5, rate)] {
