@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use weir_admin::Name;
 use weir_admin::repair::Pair;
+use weir_stream::delivery::PRIORITIES;
 
 #[derive(Debug, thiserror::Error)]
 #[error("line {line} {problem}")]
@@ -119,7 +120,8 @@ fn entry(number: usize, json: &RawValue, layout: Layout<'_>) -> Result<Line, Pro
                     Some(compact(value))
                 } else {
                     has_unquoted_data |= name == "data" && value.get().starts_with('"');
-                    field_value(value)?
+                    let value = field_value(value)?;
+                    if name == "priority" { value.map(without_zero_fraction) } else { value }
                 };
                 match value {
                     Some(value) => fields.push(Pair(Name(name.into_bytes()), Name(value.into_bytes()))),
@@ -157,6 +159,16 @@ fn field_value(json: &RawValue) -> Result<Option<String>, Problem> {
     }
 }
 
+/// Many programs write 1 as `1.0`, but a group reads only a single digit as a priority.
+fn without_zero_fraction(value: String) -> String {
+    let levels = 1..=PRIORITIES as u8;
+    let level = value
+        .parse::<f64>()
+        .ok()
+        .and_then(|number| levels.into_iter().find(|level| number == f64::from(*level)));
+    level.map_or(value, |level| level.to_string())
+}
+
 /// Reads the members of an object in their order, including repeated ones.
 struct Members;
 
@@ -174,6 +186,15 @@ impl<'de> Visitor<'de> for Members {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_priority_with_a_zero_fraction_is_stored_as_its_digit() {
+        let text =
+            ["1.0", "5e0", "1.5", r#""high""#].map(|value| format!("{{\"priority\": {value}}}\n")).concat();
+        let stored =
+            super::parse(&text, Default::default()).map(|line| line.unwrap().fields[0].1.to_string());
+        assert_eq!(Vec::from_iter(stored), ["1", "5", "1.5", "high"]);
+    }
+
     #[test]
     fn an_error_names_the_line_on_which_the_value_starts() {
         for (bad, problem) in [

@@ -18,6 +18,8 @@ pub(super) struct Surprises {
     retyped_data: Option<usize>,
     /// The first line that submits a job without data.
     no_data: Option<usize>,
+    /// The first line whose priority a group would ignore.
+    odd_priority: Option<usize>,
     has_array: bool,
 }
 
@@ -27,6 +29,9 @@ impl Surprises {
         self.has_array |= line.is_array && !layout.splits;
         let find = |name: &str| line.fields.iter().find(|Pair(field, _)| field.0 == name.as_bytes());
         self.options.extend(MEMBERS.into_iter().filter(|member| find(member).is_some()));
+        if find("priority").is_some_and(|Pair(_, value)| !matches!(value.0[..], [b'1'..=b'5'])) {
+            self.odd_priority.get_or_insert(line.number);
+        }
         match find("data") {
             Some(Pair(_, data)) if json_text::parse(&data.0).is_none() => {
                 _ = self.text_data.get_or_insert(line.number)
@@ -45,7 +50,7 @@ impl Surprises {
 
     /// Prints one note for each kind, given the number of all entries.
     pub(super) fn print(self, entries: usize) {
-        let Surprises { nulls, options, text_data, retyped_data, no_data, has_array } = self;
+        let Surprises { nulls, options, text_data, retyped_data, no_data, odd_priority, has_array } = self;
         if nulls > 0 {
             note(&format!(
                 "Note: members that are null ({nulls}) get no field. To keep whole lines, pass --into FIELD."
@@ -72,6 +77,11 @@ impl Surprises {
             note(&format!(
                 "Note: a string in data loses its quotes, first on line {line}, so the worker libraries read a number, a \
                  boolean or null. To store a JSON string, pass --json-data."
+            ));
+        }
+        if let Some(line) = odd_priority {
+            note(&format!(
+                "Note: a priority is not one of 1 to 5, first on line {line}. A group treats it as 3."
             ));
         }
         if let Some(line) = no_data {
