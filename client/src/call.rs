@@ -3,6 +3,7 @@
 use crate::command::{Args, Repeat, Target, Unit};
 use crate::connection::{Broken, Connection, NotAfter, OpenError};
 use crate::error::{Error, ServerError};
+use crate::keyless::SCRIPTS;
 use crate::nodes::Lent;
 use crate::router::Router;
 use bytes::Bytes;
@@ -137,7 +138,7 @@ impl<'a> Call<'a> {
                     continue;
                 }
                 Attempt::NoSession => format!("{at}: the leader has changed"),
-                Attempt::Answered(values) => match verdict(&values) {
+                Attempt::Answered(values) => match self.verdict(&values) {
                     Verdict::Final
                         if self.by_source.is_none()
                             && lacks_script(&values)
@@ -353,6 +354,18 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
+    /// A script that returns an error keeps its writes, whatever the code of that error, and so must not run again.
+    fn verdict(&self, values: &[Value]) -> Verdict {
+        match verdict(values) {
+            Verdict::Later(text)
+                if self.unit.repeat == Repeat::NotDone && may_be_from_script(&text, self.unit) =>
+            {
+                Verdict::Final
+            }
+            other => other,
+        }
+    }
+
     /// Records that the command may have been applied. Fails unless it is safe to retry.
     fn doubt(&mut self, why: String) -> Result<String, Error> {
         match self.unit.repeat {
@@ -423,6 +436,24 @@ pub(crate) fn rejected(text: &[u8]) -> Error {
     let error = ServerError::new(text);
     let about_users = matches!(error.code(), "NOAUTH" | "WRONGPASS" | "NOPERM");
     if about_users { Error::Auth(error) } else { Error::Server(error) }
+}
+
+/// Whether `unit` is a script that could have returned this error itself.
+fn may_be_from_script(error: &str, unit: &Unit) -> bool {
+    const BUSY_SERVER: [&str; 2] = ["BUSY too many commands", "BUSY Redis is busy"];
+    let name = unit.frame.split(|byte| *byte == b'\n').nth(2).unwrap_or_default().trim_ascii();
+    if !SCRIPTS.iter().any(|script| name.eq_ignore_ascii_case(script.as_bytes())) {
+        return false;
+    }
+    match error.split(' ').next().unwrap_or_default() {
+        "BUSY" => !BUSY_SERVER.iter().any(|text| error.starts_with(text)),
+        // The server has too many texts for the other codes.
+        code => {
+            let frame =
+                unit.on_noscript.as_ref().map_or_else(|| unit.frame.clone(), |eval| eval.unit().frame);
+            frame.windows(code.len()).any(|word| word == code.as_bytes())
+        }
+    }
 }
 
 fn lacks_script(values: &[Value]) -> bool {

@@ -2,6 +2,7 @@
 
 use crate::call::Limits;
 use crate::command::{Cmd, Repeat, Unit};
+use crate::commands::bounded;
 use crate::error::Error;
 use crate::io_thread::IoThread;
 use crate::options::Options;
@@ -157,7 +158,7 @@ pub struct Call<T> {
 impl<T> Call<T> {
     /// Overrides [`Options::timeout`] for this call.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = Some(timeout);
+        self.timeout = Some(bounded(timeout));
         self
     }
 }

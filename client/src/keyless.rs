@@ -18,7 +18,8 @@ const METADATA_CHANGES: [(&str, &str); 7] = [
     ("FUNCTION", "RESTORE"),
 ];
 
-const SCRIPTS: [&str; 3] = ["EVAL", "EVALSHA", "FCALL"];
+/// The commands that run a script which may write.
+pub(crate) const SCRIPTS: [&str; 3] = ["EVAL", "EVALSHA", "FCALL"];
 
 /// No argument of these commands is a key that they change. They must keep working while a shard is down.
 const WITHOUT_KEYS: [&str; 20] = [

@@ -152,7 +152,7 @@ pub use observe::Observer;
 pub use options::Options;
 pub use producer::{Appended, Producer, ProducerBuilder};
 #[cfg(feature = "serde")]
-pub use queue::{JobError, JobHandle, NewJob, Queue, SubmitError};
+pub use queue::{JobError, JobHandle, NewJob, Queue, SetUp, SubmitError};
 pub use reply::{FromValue, Streams};
 pub use slot::{SLOTS, key_slot};
 pub use tls::Tls;

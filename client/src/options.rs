@@ -1,5 +1,6 @@
 //! Client configuration.
 
+use crate::commands::bounded;
 use crate::observe::Observer;
 use crate::tls::Tls;
 use std::sync::Arc;
@@ -67,7 +68,7 @@ impl Options {
     /// The default is 10 seconds. A Weir server may wait up to two elections for a leader, and then
     /// replies `UNKNOWN` to a write that makes no progress for 5 seconds (`write-timeout-ms`).
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = bounded(timeout);
         self
     }
 
@@ -75,7 +76,7 @@ impl Options {
     ///
     /// The limit doubles after each attempt that times out. The default is 2 seconds.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        self.attempt_timeout = timeout;
+        self.attempt_timeout = bounded(timeout);
         self
     }
 
@@ -83,7 +84,7 @@ impl Options {
     ///
     /// The default is 1 second.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = bounded(timeout);
         self
     }
 
@@ -92,7 +93,7 @@ impl Options {
     /// Redirects and failures also trigger a refresh, and so does a new node, for which the client checks
     /// every second. The default is 30 seconds.
     pub fn refresh_every(mut self, every: Duration) -> Self {
-        self.refresh_every = every;
+        self.refresh_every = bounded(every);
         self
     }
 
@@ -101,8 +102,8 @@ impl Options {
     /// The delay doubles from `min` up to `max`, and random jitter shortens it by up to half. The
     /// default is 10 ms to 500 ms.
     pub fn backoff(mut self, min: Duration, max: Duration) -> Self {
-        self.backoff_min = min;
-        self.backoff_max = max.max(min);
+        self.backoff_min = bounded(min);
+        self.backoff_max = bounded(max.max(min));
         self
     }
 

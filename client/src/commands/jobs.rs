@@ -4,6 +4,7 @@ use super::{awaits, millis};
 use crate::arg::ToArg;
 use crate::client::{Call, Client};
 use crate::command::Cmd;
+use crate::commands::bounded;
 use crate::reply::{Fields, FromValue};
 use crate::{Entry, EntryId, Error};
 use bytes::Bytes;
@@ -115,7 +116,7 @@ impl XTake {
 
     /// Waits up to this long for a job. The minimum is 1 ms.
     pub fn block(mut self, time: Duration) -> Self {
-        self.cmd.block = Some(time.max(Duration::from_millis(1)));
+        self.cmd.block = Some(bounded(time).max(Duration::from_millis(1)));
         self
     }
 

@@ -3,6 +3,7 @@
 use super::{awaits, millis};
 use crate::client::{Call, Client};
 use crate::command::Cmd;
+use crate::commands::bounded;
 use crate::reply::{FromValue, Streams};
 use crate::{Entry, EntryId};
 use std::time::Duration;
@@ -84,7 +85,7 @@ impl XRead {
     ///
     /// The minimum is one millisecond, so zero does not block forever.
     pub fn block(mut self, time: Duration) -> Self {
-        self.limits.block = Some(time.max(Duration::from_millis(1)));
+        self.limits.block = Some(bounded(time).max(Duration::from_millis(1)));
         self
     }
 
@@ -144,7 +145,7 @@ impl XReadGroup {
     ///
     /// The minimum is one millisecond, so zero does not block forever.
     pub fn block(mut self, time: Duration) -> Self {
-        self.limits.block = Some(time.max(Duration::from_millis(1)));
+        self.limits.block = Some(bounded(time).max(Duration::from_millis(1)));
         self
     }
 

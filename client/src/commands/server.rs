@@ -3,6 +3,7 @@
 use crate::arg::ToArg;
 use crate::client::{Call, Client};
 use crate::command::{Cmd, Repeat, Target, Unit};
+use crate::commands::bounded;
 use crate::error::{Error, ServerError};
 use crate::reply::FromValue;
 use std::time::Duration;
@@ -51,7 +52,7 @@ impl Raw {
     ///
     /// The call uses a dedicated connection, and its timeout is extended by `time`.
     pub fn blocks(mut self, time: Duration) -> Self {
-        self.cmd.block = Some(time);
+        self.cmd.block = Some(bounded(time));
         self
     }
 

@@ -4,6 +4,7 @@ use super::{Add, awaits, millis};
 use crate::call::Limits;
 use crate::client::{Call, Client};
 use crate::command::Cmd;
+use crate::commands::bounded;
 use crate::connection::NotAfter;
 use crate::error::Error;
 use crate::reply::{Fields, FromValue};
@@ -112,7 +113,7 @@ impl XSchedule {
 
     /// Overrides [`Options::timeout`](crate::Options::timeout) for this call.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = bounded(timeout);
         self
     }
 

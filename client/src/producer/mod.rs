@@ -8,6 +8,7 @@ mod task;
 
 use crate::client::Client;
 use crate::command::{Cmd, Unit};
+use crate::commands::bounded;
 use crate::commands::{Add, Trim};
 use crate::error::{Error, ServerError};
 use crate::{EntryId, StreamInfo};
@@ -129,7 +130,7 @@ impl ProducerBuilder {
     ///
     /// The default is 30 seconds. The value is capped at half the duration of the deduplication window.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = Some(timeout);
+        self.timeout = Some(bounded(timeout));
         self
     }
 

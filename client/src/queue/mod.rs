@@ -3,17 +3,21 @@
 mod handle;
 mod new_job;
 mod outcome;
+mod set_up;
 mod submit;
 mod waiters;
 
 pub use handle::JobHandle;
 pub use new_job::NewJob;
 pub use outcome::JobError;
+pub use set_up::SetUp;
 pub use submit::SubmitError;
 
 use crate::client::Client;
 use crate::error::{Error, ServerError};
 use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use waiters::Waiters;
@@ -27,6 +31,8 @@ pub struct Queue {
     client: Client,
     stream: Bytes,
     waiters: Arc<Waiters>,
+    /// The groups that were set up through this queue or a clone.
+    groups: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Client {
@@ -50,6 +56,7 @@ impl Client {
             client: self.clone(),
             stream: Bytes::copy_from_slice(stream.as_ref()),
             waiters: Arc::default(),
+            groups: Arc::default(),
         }
     }
 }

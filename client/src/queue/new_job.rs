@@ -7,7 +7,7 @@ use crate::commands::records::{AFTER_FIELD, ALLOW_FAILURES_FIELD, NAME_NOTE};
 use serde::Serialize;
 use std::time::Duration;
 
-const DEFAULT_GROUP: &str = "workers";
+pub(super) const DEFAULT_GROUP: &str = "workers";
 /// A job with inputs goes ahead of the backlog, because their results stay in memory until it has run.
 const FAN_IN_PRIORITY: u8 = 2;
 const DATA_BYTES_MAX: usize = 8 << 20;
@@ -67,7 +67,7 @@ impl NewJob {
         self
     }
 
-    /// Sets the field `key`, for a group with that [key field](crate::Policy::key_field).
+    /// Sets the field `key`, for a group that was [set up](crate::Queue::set_up) or has that [key field](crate::Policy::key_field).
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.options.key = Some(key.into());
         self
@@ -79,7 +79,8 @@ impl NewJob {
         self
     }
 
-    /// Sets the group that decides the job's outcome. The default is `workers`.
+    /// Sets the group that decides the job's outcome. The default is `workers`, unless the queue has [set up](crate::Queue::set_up)
+    /// only other groups. It is then the first of those by name.
     pub fn group(mut self, group: impl Into<String>) -> Self {
         self.options.group = Some(group.into());
         self
@@ -135,12 +136,13 @@ impl NewJob {
     pub(super) fn encode(
         self,
         stream: &[u8],
+        default_group: &str,
         random_id: impl FnOnce() -> String,
     ) -> Result<(String, Cmd), Error> {
         let (data, mut options) = (self.data?, self.options);
         options.check()?;
         let id = options.id.take().unwrap_or_else(random_id);
-        let group = options.group.as_deref().unwrap_or(DEFAULT_GROUP);
+        let group = options.group.as_deref().unwrap_or(default_group);
         let cmd = options.append_to(Cmd::write("XSUBMIT").key(stream).arg(group).arg(&id).idempotent());
         let inputs = options.after.map(|ids| ids.len()).filter(|count| *count > 0);
         let priority = options.priority.or_else(|| inputs.map(|_| FAN_IN_PRIORITY));

@@ -80,7 +80,9 @@ impl Queue {
 
     pub(crate) fn encode(&self, job: NewJob) -> Result<Submission, Error> {
         let rng = &self.client.env().rng;
-        let (id, cmd) = job.encode(&self.stream, || format!("{:016x}{:016x}", rng.u64(), rng.u64()))?;
+        let (id, cmd) = job.encode(&self.stream, &self.default_group(), || {
+            format!("{:016x}{:016x}", rng.u64(), rng.u64())
+        })?;
         Ok(Submission { handle: self.job(id), cmd })
     }
 

@@ -13,6 +13,7 @@ use super::Topic;
 use crate::EntryId;
 use crate::client::Client;
 use crate::command::Cmd;
+use crate::commands::bounded;
 use crate::commands::{GroupStart, millis};
 use crate::error::Error;
 use crate::reply::Streams;
@@ -70,7 +71,7 @@ impl TopicConsumerBuilder {
     /// A member that cannot renew for 70% of the lease stops processing them. All members of a group
     /// must use the same value. The default is 10 seconds, and the minimum is 1 second.
     pub fn lease(mut self, lease: Duration) -> Self {
-        self.lease = lease.max(Duration::from_secs(1));
+        self.lease = bounded(lease).max(Duration::from_secs(1));
         self
     }
 

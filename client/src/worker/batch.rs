@@ -2,6 +2,7 @@
 
 use super::delivery::Requests;
 use super::{BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
+use crate::commands::bounded;
 use crate::{Error, Settle};
 use parking_lot::Mutex;
 use std::fmt::Display;
@@ -75,7 +76,7 @@ impl WorkerBuilder {
 
     /// Sets how long the first job of a batch waits for the batch to fill. The default is 50 ms.
     pub fn batch_wait(mut self, time: Duration) -> Self {
-        self.config.batch_wait = time;
+        self.config.batch_wait = bounded(time);
         self
     }
 

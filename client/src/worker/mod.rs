@@ -15,6 +15,7 @@ pub use delivery::Delivery;
 
 use crate::client::Client;
 use crate::commands::GroupStart;
+use crate::commands::bounded;
 use crate::error::Error;
 use crate::slot::key_slot;
 use crate::{Entry, EntryId};
@@ -249,7 +250,7 @@ impl WorkerBuilder {
     /// All workers in a group should use the same value. The default is 30 seconds, and the minimum is
     /// 100 ms.
     pub fn lease(mut self, lease: Duration) -> Self {
-        self.config.lease = lease.max(LEASE_MIN);
+        self.config.lease = bounded(lease).max(LEASE_MIN);
         self
     }
 
@@ -257,7 +258,7 @@ impl WorkerBuilder {
     ///
     /// [`Worker::stop`] waits for the current read. The default is 1 second.
     pub fn block(mut self, time: Duration) -> Self {
-        self.config.block = time.max(Duration::from_millis(1));
+        self.config.block = bounded(time).max(Duration::from_millis(1));
         self
     }
 
@@ -269,7 +270,7 @@ impl WorkerBuilder {
     /// If handlers block the whole runtime for this long, the worker stops renewing its leases. After another minute,
     /// [`Worker::ended`] returns [`Error::Invalid`].
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
-        self.config.handler_timeout = Some(timeout);
+        self.config.handler_timeout = Some(bounded(timeout));
         self
     }
 
@@ -312,7 +313,7 @@ impl WorkerBuilder {
     /// The delay doubles from `min` up to `max`, and random jitter shortens it by up to half. The
     /// default is 200 ms to 30 seconds.
     pub fn retry(mut self, min: Duration, max: Duration) -> Self {
-        self.config.retry = (min, max.max(min));
+        self.config.retry = (bounded(min), bounded(max.max(min)));
         self
     }
 

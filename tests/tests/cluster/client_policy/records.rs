@@ -108,6 +108,49 @@ async fn a_handle_follows_a_job_to_its_result() -> Outcome {
 }
 
 #[tokio::test]
+async fn a_queue_that_is_set_up_follows_keys_and_priorities_and_deletes_finished_jobs() -> Outcome {
+    let cluster = start(1, "").await;
+    let client = Client::connect(cluster.addresses()).await?;
+    let queue = client.queue("books");
+    for _ in 0..2 {
+        queue.set_up("mail").attempts(3).await?;
+    }
+    let new = |id: &str| NewJob::new(id).id(id);
+    let jobs = [new("late").priority(5), new("first").key("k"), new("second").key("k").priority(1)];
+    let handles = queue.submit_many(jobs).await?;
+    wait_until("the jobs are indexed", async || {
+        client.xinfo_key("books", "mail", "k").await.is_ok_and(|key| key.is_some_and(|key| key.backlog == 2))
+    })
+    .await;
+    let mut scripted = Scripted::start(client.worker("books", "mail", "c")).await;
+    for id in ["first", "second", "late"] {
+        scripted.expect(id).await.finish(json!(id));
+    }
+    assert_eq!(handles[0].result::<String>(Duration::MAX).await?, "late");
+    wait_until("the jobs are deleted", async || client.xlen("books").await == Ok(0)).await;
+    assert!(matches!(client.queue("a}b").set_up("g").await, Err(Error::Invalid(_))));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_script_that_returns_a_transient_code_runs_once_and_a_wait_may_be_endless() -> Outcome {
+    let (_cluster, client) = setup(Some(attempts(1))).await;
+    for code in ["BUSY", "TRYAGAIN"] {
+        let script =
+            weir_client::Script::new(format!("redis.call('INCR', KEYS[1]) return {{ err = '{code} no' }}"));
+        let error = client.eval(&script).key("runs").query::<()>().await.unwrap_err();
+        assert_eq!(client.raw("GETDEL").key("runs").query::<String>().await?, "1");
+        assert!(matches!(error, Error::Server(_)), "{error}");
+    }
+    client.queue("s").submit(job("a")).await?;
+    assert_eq!(client.xtake("s", "g", "c").block(Duration::MAX).await?.len(), 1);
+    let read = client.raw("XREAD").args(["BLOCK", "0", "STREAMS"]).key("s").args(["0"]).blocks(Duration::MAX);
+    read.query::<weir_resp::Value>().timeout(Duration::MAX).await?;
+    assert_eq!(client.wait(0, Duration::MAX).await?, 0);
+    Ok(())
+}
+
+#[tokio::test]
 async fn submissions_are_merged_and_survive_a_lost_reply() -> Outcome {
     let (cluster, client) = setup(Some(attempts(1))).await;
     let proxy = LossyProxy::start(plain_address(&cluster, 0), ("", "added"), async || ()).await;

@@ -1,0 +1,1 @@
+../../python/src/weir_queue/common.lua
