@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from weir_queue import Fatal, JobFailed, JobNotFound, JobStatus, Queue
-from weir_queue._returns import Returns
+from weir_queue._arguments import Returns
 from weir_queue._submission import encode_submission
 from weir_queue.testing import make_input, make_job
 
@@ -53,12 +53,12 @@ def test_a_result_follows_its_annotation_if_that_is_usable() -> None:
     def typed() -> "dict[date, float]": ...
     def opaque() -> threading.Thread | int: ...
 
-    returns, day = Returns(typed), date(2027, 1, 2)
-    assert returns.load(returns.dump({day: 1.5})) == {day: 1.5}
+    returns, day = Returns("t", typed), date(2027, 1, 2)
+    assert returns.load(*returns.dump({day: 1.5})) == {day: 1.5}
     for value in (None, {day: math.nan}):
         with pytest.raises(ValueError, match="validation error"):
             returns.dump(value)
-    assert Returns(opaque).dump(1) == b"1"
+    assert Returns("t", opaque).dump(1) == (b"1", None)
 
 
 def test_a_missing_result_or_input_is_never_empty() -> None:

@@ -1,11 +1,13 @@
 /** Decides whether a delivered job runs in this worker, and under which limits. */
 
 import type { Attempt } from "./attempt.js";
+import { ATTEMPTS, TIMEOUT } from "./entry.js";
 import { markExhausted } from "./exhaustion.js";
 import type { Holdings } from "./holdings.js";
 import type { Result } from "./result.js";
 import { shared } from "./shared.js";
 import { isFinal } from "./suspects.js";
+import { COUNT_MAX, DURATION_MS_MAX } from "./units.js";
 
 const UNKNOWN_DELAY_SECONDS_MAX = 60;
 const WARNINGS_MAX = 100;
@@ -38,16 +40,18 @@ export class Admission {
       return this.hasLevel10 && this.namedTasks ? { ...result, task: fields.name ?? "" } : result;
     }
     this.known++;
-    if (route.attempts && taken.attempt > route.attempts) {
-      // The server learns a task's limit from a failure, and no worker has reported one.
+    const attempts = (ATTEMPTS in fields && this.#ownAttempts(fields)) || route.attempts;
+    if (attempts && taken.attempt > attempts) {
+      // The server learns a job's limit from a failure, and no worker has reported one.
       const expired = `LeaseExpired: attempt ${taken.attempt - 1} ended without a result`;
       const error = taken.suspect || !taken.error ? expired : taken.error;
-      return { action: "FATAL", error: markExhausted(error, taken.attempt - 1, route.attempts) };
+      return { action: "FATAL", error: markExhausted(error, taken.attempt - 1, attempts) };
     }
-    attempt.timeoutMs = route.timeoutMs ?? definition.timeoutMs;
-    attempt.ownAttempts = this.hasLevel10 ? route.attempts : undefined;
+    const ownTimeoutMs = TIMEOUT in fields && !definition.batching && limitOf(fields, TIMEOUT, DURATION_MS_MAX);
+    attempt.timeoutMs = ownTimeoutMs || (route.timeoutMs ?? definition.timeoutMs);
+    attempt.ownAttempts = this.hasLevel10 ? attempts : undefined;
     const isLastOfGroup = taken.attempt >= (policy.maxdeliver || Infinity);
-    attempt.isLastOfTask = taken.attempt === route.attempts && !isLastOfGroup;
+    attempt.isLastOfTask = taken.attempt === attempts && !isLastOfGroup;
     attempt.isLast = attempt.isLastOfTask || isLastOfGroup;
     if (attempt.runsApart && !shared.suspects.admit(this.jobs, attempt)) {
       return { action: "SILENT", delayMs: isFinal(attempt) ? shared.suspects.delayMs() : 0 };
@@ -55,14 +59,36 @@ export class Admission {
     return undefined;
   }
 
+  #ownAttempts(fields: Record<string, string>): number {
+    const { definition, policy } = this.jobs;
+    const attempts = limitOf(fields, ATTEMPTS, COUNT_MAX);
+    if (attempts > (policy.maxdeliver || Infinity)) {
+      this.#warnOnce(`a job gets only the group's ${policy.maxdeliver} attempts; raise the worker's attempts`);
+    }
+    if (attempts === 1 && definition.takesAhead) {
+      definition.hasSeenSingleAttempt = true;
+      this.#warnOnce("no longer taking ahead, because a job has only one attempt; give it two");
+    }
+    return attempts;
+  }
+
+  #warnOnce(message: string): void {
+    if (this.#warned.has(message) || this.#warned.size >= WARNINGS_MAX) return;
+    this.#warned.add(message);
+    this.jobs.definition.warn(message);
+  }
+
   #passOn(id: string, task: string): Result {
     this.unknownIds?.add(id);
-    if (!this.#warned.has(task) && this.#warned.size < WARNINGS_MAX) {
-      this.#warned.add(task);
-      this.jobs.definition.warn(`unknown task ${task}; its jobs wait for a worker that knows it`);
-    }
+    this.#warnOnce(`unknown task ${task}; its jobs wait for a worker that knows it`);
     return { action: "SILENT", error: `UnknownTask: ${task}`, delayMs: unknownDelayMs(id) };
   }
+}
+
+/** Returns 0 for none. The fields of a dead letter, or of an entry in another format, are no limits for this worker. */
+function limitOf(fields: Record<string, string>, name: string, most: number): number {
+  const isOwn = "data" in fields && !("dead-id" in fields);
+  return isOwn && /^\d{1,18}$/.test(fields[name] ?? "") ? Math.min(Number(fields[name]), most) : 0;
 }
 
 /** A quarter of the job's age, in whole seconds. */

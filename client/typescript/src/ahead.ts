@@ -65,7 +65,7 @@ export class AheadIntake implements Intake {
 
   demand(): Demand | undefined {
     const [jobs, pace] = [this.#jobs, this.#pace];
-    jobs.settlesBehind = this.rescuer.isReady && jobs.serverTakesAhead;
+    jobs.settlesBehind = this.rescuer.isReady && jobs.serverTakesAhead && !jobs.definition.hasSeenSingleAttempt;
     if (!jobs.settlesBehind) return new SlotIntake(this.starter).demand();
     if (jobs.awaitingRoom.size > 0 || shared.suspects.isNext(jobs)) this.stop();
     pace.update(jobs.commitMs);

@@ -12,7 +12,7 @@ import { DONE, failure, type Result, RETURNED } from "./result.js";
 import { sizeOf } from "./socket.js";
 
 const START_MINUTES = 5;
-/** After `cancel`, a shutdown or a lost lease, a handler has this long to react to its signal. */
+/** A cancelled handler has this long to react to its signal. */
 const CANCEL_MS = 1000;
 const RESTART_PAUSE_MS = 1000;
 /** If this many children in a row end before their first job, the program cannot run in a child. */
@@ -160,7 +160,6 @@ export class Children implements Executor {
 
   #cancel(child: Child, attempt: Attempt): void {
     this.#ready.delete(child);
-    if (performance.now() >= attempt.timeoutAt) return child.kill();
     child.send({ weir: "cancel", reason: attempt.result?.error ?? "" });
     child.killAfter(CANCEL_MS);
   }

@@ -1,7 +1,9 @@
 /** The callback for dead jobs. It is a worker on the dead-letter stream, so it is as durable as a job. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { asMap } from "./connection.js";
 import { DEFAULT_GROUP } from "./entry.js";
+import { ServerError } from "./errors.js";
 import { decode } from "./execution.js";
 import { reasonOf } from "./exhaustion.js";
 import { checkedFunction } from "./hooks.js";
@@ -27,6 +29,8 @@ export interface DeadJob<T = unknown> {
   /** One of "nack", "fatal", "ack-timeout" and "consumer-removed". */
   readonly reason: string;
   readonly attempts: number;
+  /** The id that `submit` returned, unless the job has no record any more. */
+  readonly recordId?: string | undefined;
 }
 
 export type DeadJobCallback<T = unknown> = (job: DeadJob<T>) => unknown;
@@ -47,11 +51,36 @@ export function defineCallback(
   const group = label("group", options.group ?? DEFAULT_GROUP);
   const letters = new Stream(url, name.includes("}") ? `${name}:dead` : `{${name}}:dead`, timeoutMs, log);
   // Several queues can share a dead-letter stream.
-  const handler = ({ id, fields }: Job): unknown =>
-    fields["dead-stream"] === name && fields["dead-group"] === group && runCallback(id, callback, deadJobOf(fields));
+  const handler = async ({ id, fields }: Job): Promise<void> => {
+    if (fields["dead-stream"] !== name || fields["dead-group"] !== group) return;
+    const job = deadJobOf(fields);
+    await runCallback(id, callback, { ...job, recordId: await recordOf(origin.stream, group, job.id) });
+  };
   const definition = new Definition(origin, { handler }, { ...options, group: `on-dead:${group}` }, letters);
   definition.policy.filter = ["dead-group", "1", group];
+  definition.checkOrigin = () => checkGroup(origin.stream, group);
   return definition;
+}
+
+async function checkGroup(queue: Stream, group: string): Promise<void> {
+  if (queue.defaultGroup.declared.size > 0) return;
+  await queue.readGroups().catch(ignoreRefusal);
+  const groups = [...queue.defaultGroup.existing.keys()];
+  if (groups.length === 0 || groups.includes(group)) return;
+  const others = groups.map((each) => `'${each}'`).join(", ");
+  queue.log.warn(
+    `${queue.name}: onDeadJob waits for the group '${group}', but the queue has only ${others}; set its group`,
+  );
+}
+
+/** The group may be gone, or the server too old for records. */
+async function recordOf(queue: Stream, group: string, entry: string): Promise<string | undefined> {
+  const [status] = (await queue.call(["XINFO", "ENTRY", queue.name, group, entry]).catch(ignoreRefusal)) ?? [];
+  return asMap<{ job?: string | null }>(status).job ?? undefined;
+}
+
+function ignoreRefusal(error: unknown): undefined {
+  if (!(error instanceof ServerError)) throw error;
 }
 
 async function runCallback(letter: string, callback: DeadJobCallback, job: DeadJob): Promise<void> {

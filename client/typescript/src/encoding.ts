@@ -11,6 +11,9 @@ const PLAIN_DEPTH_MAX = 8;
 
 const warned = new Map<string, Set<string>>();
 
+/** The data of tasks whose schema can turn a string into a Date again. */
+export const readBySchema = new WeakSet<object>();
+
 type Holder = Record<string, unknown>;
 
 export function encodeData(queue: string, data: unknown, log: Logger, part = "data"): string {
@@ -19,7 +22,8 @@ export function encodeData(queue: string, data: unknown, log: Logger, part = "da
   const holders: Holder[] = [];
   const keys: string[] = [];
   const encoded = JSON.stringify(data, function (this: Holder, key: string, value: unknown) {
-    if (typeof value === "string" || typeof value === "boolean" || Number.isFinite(value)) return value;
+    const losesDate = typeof value === "string" && isDate(this[key]) && !readBySchema.has(data as object);
+    if ((typeof value === "string" && !losesDate) || typeof value === "boolean" || Number.isFinite(value)) return value;
     const depth = holders.lastIndexOf(this);
     if (depth >= 0) holders.length = keys.length = depth;
     holders.push(this);
@@ -57,6 +61,7 @@ function refusal(value: unknown): string | undefined {
 function describeChange(holder: Holder, key: string, value: unknown): string | undefined {
   if (value === undefined) return Array.isArray(holder) ? "is undefined, which arrives as null; use null" : undefined;
   if (value === null) return isDate(holder[key]) ? "is an invalid Date, which arrives as null" : undefined;
+  if (typeof value === "string") return "is a Date, which arrives as a string; use toISOString(), or a task's schema";
   if (typeof value !== "object") return `is a ${typeof value}, which does not arrive; leave it out`;
   if (Array.isArray(value)) return undefined;
   const prototype = Object.getPrototypeOf(value) as object | null;

@@ -5,11 +5,14 @@ import { encodeData } from "./encoding.js";
 import { stderr } from "./log.js";
 import type { Argument, Command } from "./socket.js";
 import { currentContext } from "./tracing.js";
-import { checkNames, type Duration, integer, label, milliseconds } from "./units.js";
+import { checkNames, COUNT_MAX, dueTime, type Duration, integer, label, milliseconds } from "./units.js";
 
 export const BYTES_MAX = 8 << 20;
 export const DEFAULT_GROUP = "workers";
-export const JOB_OPTIONS = ["name", "key", "priority", "id", "delay"] as const;
+export const TIMEOUT = "timeout-ms";
+export const ATTEMPTS = "max-attempts";
+const FIELD_OPTIONS = ["name", "key", "priority", "timeout", "attempts"] as const;
+export const JOB_OPTIONS = [...FIELD_OPTIONS, "id", "delay"] as const;
 export const RECORD_OPTIONS = ["expires", "unique", "debounce", "maxDelay", "after", "allowFailures", "group"] as const;
 const DIGEST_DIGITS = 25;
 const RECURRING_OPTIONS = ["every", "cron", "timezone", "overlap"] as const;
@@ -21,13 +24,17 @@ interface FieldOptions {
   key?: string | number;
   /** From 1 (urgent) to 5. The default is 3. */
   priority?: number;
+  /** Replaces the timeout of the job's task or worker. */
+  timeout?: Duration;
+  /** Replaces the attempts of the job's task. The group's `attempts` still apply. */
+  attempts?: number;
 }
 
 export interface JobOptions extends FieldOptions {
   /** Adding the same id again does nothing, for an hour or until 150,000 other ids have been added. */
   id?: string | number;
-  /** The job joins the queue after this time. */
-  delay?: Duration;
+  /** The job joins the queue after this duration, or at this time. */
+  delay?: Duration | Date;
 }
 
 export interface ScheduleOptions extends FieldOptions {
@@ -64,8 +71,8 @@ export function encodeJob(
   const given = options.id == null ? undefined : label("id", options.id);
   if (options.delay != null) {
     const id = given ?? randomUUID().replaceAll("-", "");
-    const delay = milliseconds("delay", options.delay);
-    return { command: ["XSCHEDULE", "ADD", stream, `job:${id}`, "IN", delay, ...fields], timerId: id };
+    const [due] = dueTime(options.delay);
+    return { command: ["XSCHEDULE", "ADD", stream, `job:${id}`, ...due, ...fields], timerId: id };
   }
   // The server remembers 10,000 ids per producer name. 32 names stay just below its limit of 64 MiB per stream, and
   // generated ids have their own 16, so that they never displace the user's.
@@ -90,7 +97,7 @@ export function encodeSchedule(
   log = stderr,
 ): Command {
   refuse(options, ["id", "delay"], "single jobs; leave it out, or call add instead of schedule");
-  checkNames(options, ["name", "key", "priority", ...RECURRING_OPTIONS]);
+  checkNames(options, [...FIELD_OPTIONS, ...RECURRING_OPTIONS]);
   const { every, cron, timezone } = options;
   let rule: Argument[];
   if (cron != null && every == null) rule = ["CRON", label("cron", cron), "TZ", label("timezone", timezone ?? "UTC")];
@@ -112,7 +119,7 @@ function refuse(options: object, names: readonly string[], advice: string): void
   if (given) throw new TypeError(`${given} is an option of ${advice}`);
 }
 
-export function encodeFields(encoded: string, { name, key, priority }: FieldOptions): Argument[] {
+export function encodeFields(encoded: string, { name, key, priority, timeout, attempts }: FieldOptions): Argument[] {
   if (Buffer.byteLength(encoded) > BYTES_MAX) {
     throw new RangeError("a job's data is limited to 8 MiB; store it elsewhere and add a reference to it");
   }
@@ -120,5 +127,7 @@ export function encodeFields(encoded: string, { name, key, priority }: FieldOpti
   if (name != null) fields.push("name", label("name", name));
   if (key != null) fields.push("key", label("key", key));
   if (priority != null) fields.push("priority", integer("priority", priority, 5));
+  if (timeout != null) fields.push(TIMEOUT, milliseconds("timeout", timeout, 1));
+  if (attempts != null) fields.push(ATTEMPTS, integer("attempts", attempts, COUNT_MAX));
   return fields;
 }

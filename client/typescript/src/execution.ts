@@ -59,6 +59,7 @@ export class Execution {
   readonly fields: Record<string, string>;
   readonly writes: Command[] = [];
   #destinations: Set<Stream> | undefined;
+  #groupChoices: (() => void)[] | undefined;
   /** Replaces the handler of its route. */
   handler: ((job: RunningJob) => unknown) | undefined;
   writtenBytes = 0;
@@ -88,7 +89,8 @@ export class Execution {
       const value = await new AsyncResource("weir-queue").runInAsyncScope(() => this.span.around(call));
       if (recordId) this.notes.result = encodeResult(stream.name, value, stream.log);
       // The commit reports such an error, and does not blame the job for an outage or a full server.
-      for (const destination of this.#destinations ?? []) await destination.prepare().catch(() => undefined);
+      for (const destination of this.#destinations ?? []) await destination.readGroups().catch(() => undefined);
+      for (const chooseGroup of this.#groupChoices ?? []) chooseGroup();
       return DONE;
     } catch (error) {
       return resultOf(error);
@@ -137,8 +139,12 @@ export class Execution {
     const stream = this.#useDestination(queue, "submit");
     const [data, options] = prepareSubmission(queue, given, givenOptions);
     return inCreateSpan(stream.name, () => {
-      const { command, id } = encodeSubmission(stream.name, data, options, stream.log);
+      const { command, id, chooseGroup } = encodeSubmission(stream.name, data, options, stream.log);
       this.#attach(command);
+      if (chooseGroup) {
+        if (stream.defaultGroup.isOutdated) (this.#destinations ??= new Set()).add(stream);
+        (this.#groupChoices ??= []).push(() => chooseGroup(stream.defaultGroup));
+      }
       return new JobHandle(stream, id);
     });
   }

@@ -59,8 +59,8 @@ export class Leases {
     this.#adaptSlots(now, now - before);
     for (const attempt of this.jobs.held) {
       if (now >= attempt.timeoutAt) {
-        // Later jobs of a key should not overtake a handler that is still running.
-        const keepMs = attempt.fields.key ? attempt.leaseMs : 0;
+        // Later jobs of a key should not overtake a handler that is still running. A child is soon killed.
+        const keepMs = this.jobs.definition.processes ? 2 * attempt.leaseMs : attempt.fields.key ? attempt.leaseMs : 0;
         const result = failure(`Timeout: the handler took over ${attempt.timeoutMs / 1000}s`);
         this.jobs.cancel(attempt, { ...result, together: attempt.batch?.length ?? 1 }, keepMs);
       } else if (now >= attempt.renewedAt + attempt.leaseMs && now >= this.#blockedAt + RENEW_MS) {

@@ -50,6 +50,13 @@ export abstract class Management<T> {
     return this.#setPause("resume", options);
   }
 
+  /** Returns whether the group is paused. With `key`, a pause of that key counts too. */
+  async isPaused(options: PauseOptions = {}): Promise<boolean> {
+    checkNames(options, ["group", "key"]);
+    const key = options.key == null ? [] : [label("key", options.key)];
+    return (await this[STREAM].read("is_paused", "", groupName(options.group), ...key))[0] === 1;
+  }
+
   /** Lists the jobs in a state of `counts`, earliest first. */
   async jobs(state: JobState, options: ListOptions = {}): Promise<JobInfo<Job<T>["data"]>[]> {
     checkNames(options, ["group", "limit", "after"]);
@@ -83,6 +90,16 @@ export abstract class Management<T> {
     return this.#changeJob("remove", id, options);
   }
 
+  /** Retries each job that `jobs` lists now, and returns their number. It throws a `ServerError` if it had to leave any. */
+  retryAll(state: "dead" | "retrying", options: ChangeOptions = {}): Promise<number> {
+    return this.#changeAll("retry", ["dead", "retrying"], state, options);
+  }
+
+  /** Like `retryAll`, but removes the jobs. Schedules stay. */
+  removeAll(state: Exclude<JobState, "running">, options: ChangeOptions = {}): Promise<number> {
+    return this.#changeAll("remove", ["waiting", "retrying", "scheduled", "dead"], state, options);
+  }
+
   /** Lists the recurring jobs by id, whichever program declared them. */
   schedules(): Promise<Schedule<Job<T>["data"]>[]> {
     return this[STREAM].schedules.all();
@@ -95,6 +112,25 @@ export abstract class Management<T> {
     while ((await stream.change(MANAGE, operation, "", groupName(options.group), ...key))[0] === "prepare") {
       stream.isPrepared = false;
       await stream.prepare();
+    }
+  }
+
+  async #changeAll(operation: string, states: JobState[], state: JobState, options: ChangeOptions): Promise<number> {
+    checkNames(options, ["group", "force"]);
+    if (!states.includes(state)) {
+      throw new RangeError(`${operation}All takes one of the states ${states.join(", ")}; got ${inspect(state)}`);
+    }
+    const script = operation === "retry" ? MANAGE_WITH_REPLAY : MANAGE;
+    const words = [
+      operation,
+      state,
+      groupName(options.group),
+      Number(options.group == null),
+      Number(options.force === true),
+    ];
+    for (let cursor = "", count: unknown; ;) {
+      [count, cursor] = await this[STREAM].change(script, "change_all", cursor, ...words);
+      if (!cursor) return count as number;
     }
   }
 

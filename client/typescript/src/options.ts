@@ -1,11 +1,13 @@
 /** The options of a worker, and the group policy that they stand for. */
 
+import { hasName } from "./default-group.js";
 import { DEFAULT_GROUP } from "./entry.js";
 import type { Hooks } from "./hooks.js";
 import type { BatchHandler, RunningHandler, RunningJob } from "./job.js";
 import type { Stream } from "./stream.js";
 import {
   checkNames,
+  COUNT_MAX,
   type Duration,
   flag,
   integer,
@@ -17,7 +19,6 @@ import {
   size,
 } from "./units.js";
 
-export const COUNT_MAX = 1_000_000;
 export const PROCESSES_MAX = 256;
 const BATCH_JOBS_MAX = 1000;
 const WORKER_OPTIONS = [
@@ -32,7 +33,7 @@ export interface WorkerOptions {
   concurrency?: number;
   /** Fails an attempt that takes longer. By default there is no limit. */
   timeout?: Duration;
-  /** Runs handlers in this many child processes, one job in each. A timeout then kills the handler. */
+  /** Runs handlers in this many child processes, one job in each. A timeout then signals and kills the handler. */
   processes?: number;
   /** Replaces a child process after this many jobs. */
   maxJobsPerChild?: number;
@@ -103,13 +104,17 @@ export class Definition {
   readonly policy: Record<string, string[]> = {};
   readonly childJobsMax: number;
   readonly childBytesMax: number;
-  readonly #names: string[];
+  readonly names: string[];
   /** With 0, the handlers run in the worker's process. */
   processes: number;
   readonly hasRuns: boolean;
   readonly #wantsAhead: boolean;
   batching: Batching | undefined;
   isDraining = false;
+  /** Whether a job has had only one attempt of its own. See `takesAhead`. */
+  hasSeenSingleAttempt = false;
+  /** Runs before the group is set up. */
+  checkOrigin: (() => Promise<void>) | undefined;
   /** Wakes each run of this worker, after a request to stop or a permanent error. */
   readonly wakers = new Set<() => void>();
   #stopRequested = false;
@@ -132,7 +137,7 @@ export class Definition {
     this.processes = processes == null ? 0 : integer("processes", processes, PROCESSES_MAX);
     this.childJobsMax = jobs == null ? Infinity : integer("maxJobsPerChild", jobs, COUNT_MAX);
     this.childBytesMax = memory == null ? Infinity : size("maxMemoryPerChild", memory);
-    this.#names = patternsOf("names", options.names);
+    this.names = patternsOf("names", options.names);
     this.hasRuns = flag("runs", options.runs ?? false);
     this.#wantsAhead = flag("takeAhead", options.takeAhead ?? this.hasRuns);
     if (this.hasRuns && !this.#wantsAhead) throw new TypeError("runs implies takeAhead; leave out takeAhead: false");
@@ -172,16 +177,14 @@ export class Definition {
 
   /** Returns nothing for a job that is meant for another worker of the group. */
   routeOf(name = ""): Route | undefined {
-    const matches = (pattern: string) =>
-      pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
-    if (this.#names.length > 0 && !this.#names.some(matches)) return undefined;
+    if (!hasName(this.names, name)) return undefined;
     return "handler" in this.routes ? this.routes : this.routes.get(name);
   }
 
   /** The names for which `routeOf` finds a route, unless there is no end to them. */
   get knownTasks(): readonly string[] | undefined {
     if (!("handler" in this.routes)) return [...this.routes.keys()].filter((name) => this.routeOf(name));
-    return this.#names.length > 0 && !this.#names.some((name) => name.endsWith("*")) ? this.#names : undefined;
+    return this.names.length > 0 && !this.names.some((name) => name.endsWith("*")) ? this.names : undefined;
   }
 
   handle(job: RunningJob): unknown {

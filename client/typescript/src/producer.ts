@@ -10,7 +10,7 @@ import type { Submission } from "./submission.js";
 
 const BATCH_JOBS_MAX = 1000;
 
-interface Request extends Addition {
+interface Request extends Addition, Pick<Submission, "chooseGroup"> {
   /** The submissions of one call, from this one on, if their inputs must be checked first. */
   unchecked?: Submission[];
   resolve: (id: string) => void;
@@ -34,8 +34,8 @@ export class Producer {
     return awaitAll(ids, "added");
   }
 
-  async submit<R>({ command, id }: Submission, unchecked?: Submission[]): Promise<JobHandle<R>> {
-    const effectiveId = await this.#enqueue(command, undefined, unchecked);
+  async submit<R>({ command, id, chooseGroup }: Submission, unchecked?: Submission[]): Promise<JobHandle<R>> {
+    const effectiveId = await this.#enqueue(command, undefined, unchecked, chooseGroup);
     // UTF-8 has no lone surrogates, so the server's copy of the id may differ in those.
     return new JobHandle(this.stream, effectiveId, effectiveId !== Buffer.from(id).toString());
   }
@@ -46,9 +46,14 @@ export class Producer {
     return awaitAll(handles, "submitted");
   }
 
-  #enqueue(command: Command, timerId?: string, unchecked?: Submission[]): Promise<string> {
+  #enqueue(
+    command: Command,
+    timerId?: string,
+    unchecked?: Submission[],
+    chooseGroup?: Request["chooseGroup"],
+  ): Promise<string> {
     const added = new Promise<string>((resolve, reject) => {
-      this.#waiting.push({ command, timerId, unchecked, resolve, reject });
+      this.#waiting.push({ command, timerId, unchecked, chooseGroup, resolve, reject });
     });
     if (!this.#isFlushing) void this.#flush();
     this.flushed = added.catch(() => undefined);
@@ -87,6 +92,9 @@ export class Producer {
   }
 
   async #send(batch: Request[]): Promise<void> {
+    const { defaultGroup } = this.stream;
+    if (batch.some(({ chooseGroup }) => chooseGroup) && defaultGroup.isOutdated) await this.stream.readGroups();
+    for (const { chooseGroup } of batch) chooseGroup?.(defaultGroup);
     const commands = batch.map(({ command }) => command);
     const replies = await this.stream.connection.callEach(commands, this.stream.timeoutMs);
     const unsent: Request[] = [];

@@ -18,6 +18,7 @@ import { type Logger, stderr } from "./log.js";
 import { Management } from "./management.js";
 import { type BatchOptions, defineBatches, Definition, type Origin, type WorkerOptions } from "./options.js";
 import { Producer } from "./producer.js";
+import * as records from "./records.js";
 import type { Summary } from "./results.js";
 import { Runner, type RunOptions } from "./runner.js";
 import { shared } from "./shared.js";
@@ -52,6 +53,9 @@ export class Queue<Sent = unknown, T = Sent> extends Management<T> {
   readonly #producer: Producer;
   readonly #origin: Origin;
   readonly #url: string;
+  #generalCallback: ((group: string) => Definition) | undefined;
+  /** The workers that run that callback for other groups than the default. */
+  readonly #implied = new Set<Definition>();
 
   constructor(url: string, name: string, options: QueueOptions = {}) {
     super();
@@ -106,6 +110,22 @@ export class Queue<Sent = unknown, T = Sent> extends Management<T> {
   /** Returns the handle of a submitted job, without checking that the job exists. */
   job<R = unknown>(id: string | number): JobHandle<R> {
     return new JobHandle(this[STREAM], label("id", id));
+  }
+
+  /** Returns the handle of the newest unfinished job that was submitted with this name, or null. */
+  async find<R = unknown>(
+    by: { unique: string | number } | { debounce: string | number },
+  ): Promise<JobHandle<R> | null> {
+    const names: Pick<SubmitOptions, "unique" | "debounce"> = by;
+    checkNames(names, ["unique", "debounce"]);
+    const name = names.unique ?? names.debounce;
+    if (name == null || (names.unique != null && names.debounce != null)) {
+      throw new TypeError('give either unique or debounce, as in find({ unique: "sync:acme" })');
+    }
+    const option = names.unique == null ? "debounce" : "unique";
+    await this.#producer.flushed;
+    const id = await records.find(this[STREAM], option, label(option, name));
+    return id === undefined ? null : new JobHandle(this[STREAM], id);
   }
 
   /** Removes a delayed job from `add` that is not due yet, and returns whether it was found. */
@@ -180,12 +200,20 @@ export class Queue<Sent = unknown, T = Sent> extends Management<T> {
     this.#origin.hooks.onStop.push(checkedFunction("a hook", hook));
   }
 
-  /** Calls back at least once for each dead job of a group, whatever it died of. The job can still be replayed. */
+  /**
+   * Calls back at least once for each dead job of a group, whatever it died of. The job can still be replayed.
+   *
+   * Without `group`, that is "workers", and the groups of this object's workers unless one of them has that name.
+   */
   onDeadJob(callback: DeadJobCallback<T>): void;
   onDeadJob(options: DeadJobOptions, callback: DeadJobCallback<T>): void;
   onDeadJob(...parts: [DeadJobCallback<T>] | [DeadJobOptions, DeadJobCallback<T>]): void {
     const [options, callback] = parts.length === 1 ? [{}, parts[0]] : parts;
-    this.#define(defineCallback(this.#url, this.#origin, callback as DeadJobCallback, options));
+    const define = (group = options.group): Definition =>
+      defineCallback(this.#url, this.#origin, callback as DeadJobCallback, { ...options, group });
+    this.#define(define());
+    if (options.group == null) this.#generalCallback = define;
+    this.#updateGroups();
   }
 
   /** Runs this queue's workers until SIGINT, SIGTERM or `stop`. */
@@ -207,16 +235,35 @@ export class Queue<Sent = unknown, T = Sent> extends Management<T> {
       if (definition.isCallback) definition.stream.connection.close();
     }
     await this.#producer.flushed;
+    this.#generalCallback = undefined;
+    this.#updateGroups();
     this[STREAM].connection.close();
   }
 
   #define(definition: Definition): void {
-    if (definitionsOf(this[STREAM]).some((other) => other.title === definition.title)) {
+    if (definitionsOf(this[STREAM]).some((other) => other.title === definition.title && !this.#implied.has(other))) {
       throw new RangeError(
         `${definition.title} already has a handler; give this one its own group, or define both in one call of tasks()`,
       );
     }
     shared.definitions.add(definition);
+    this.#updateGroups();
+  }
+
+  /** Makes submissions and the callback for dead jobs follow the workers' groups, in any order of definition. */
+  #updateGroups(): void {
+    for (const definition of this.#implied) shared.definitions.delete(definition);
+    this.#implied.clear();
+    const own = definitionsOf(this[STREAM]);
+    const groups = new Map(own.filter((each) => !each.isCallback).map(({ group, names }) => [group, names]));
+    this[STREAM].defaultGroup.declared = groups;
+    if (!this.#generalCallback || groups.has(DEFAULT_GROUP)) return;
+    for (const group of groups.keys()) {
+      const callback = this.#generalCallback(group);
+      if (own.some(({ title }) => title === callback.title)) continue;
+      this.#implied.add(callback);
+      shared.definitions.add(callback);
+    }
   }
 
   #encode(data: unknown, options: JobOptions): Addition {

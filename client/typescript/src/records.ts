@@ -13,6 +13,7 @@ export const PAGE_IDS_MAX = 1000;
 const PAGE_IDS_WITH_NOTES_MAX = 50;
 const PRIMARY_TRUST_MS = 1000;
 const NO_RECORDS = "ERR job records need Weir 0.1.4 on all nodes, and `weir upgrade finalize`; until then, use add";
+const NO_NAMES = "ERR finding a job by its name needs Weir 0.1.5 on all nodes, and `weir upgrade finalize`";
 
 /** Returns null for each unknown id. */
 export async function read(stream: Stream, ids: string[], part?: "NOTES" | "INPUTS"): Promise<(JobRecord | null)[]> {
@@ -40,6 +41,18 @@ async function readOnPrimary(stream: Stream, xjob: Command): Promise<unknown[]> 
   }
   stream.primaryCheck = check;
   return replies;
+}
+
+/** Returns the id of the newest unfinished job with that name. */
+export async function find(stream: Stream, option: "unique" | "debounce", name: string): Promise<string | undefined> {
+  try {
+    const [record] = await readOnPrimary(stream, ["XJOB", stream.name, option.toUpperCase(), 1, name]);
+    return record ? asMap<JobRecord>(record).id : undefined;
+  } catch (error) {
+    throw error instanceof ServerError && error.message.startsWith("ERR syntax error")
+      ? new ServerError(NO_NAMES)
+      : error;
+  }
 }
 
 /** Tries once, and returns the records that exist. A user who may not read them gets none. */

@@ -66,6 +66,7 @@ export class Runner {
     const summary = { done: 0, failed: 0, returned: 0, lost: 0 };
     // All groups must exist before one starts, because the stream deletes the jobs that no group needs.
     for (const each of this.definitions) {
+      await each.checkOrigin?.();
       this.#workers.push(
         new Worker(
           each,

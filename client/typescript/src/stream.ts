@@ -2,6 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import { asMap, Connection } from "./connection.js";
+import { DefaultGroup } from "./default-group.js";
 import { ServerError } from "./errors.js";
 import type { Logger } from "./log.js";
 import { Schedules } from "./schedules.js";
@@ -34,6 +35,7 @@ export class Stream {
   readonly name: string;
   readonly connection: Connection;
   readonly schedules: Schedules;
+  readonly defaultGroup: DefaultGroup;
   readonly #prefix: string;
   readonly #groups = new Map<string, Record<string, string[]>>();
   isPrepared = false;
@@ -54,6 +56,7 @@ export class Stream {
     }
     this.#prefix = hasTag ? this.name : `{${this.name}}`;
     this.connection = new Connection(parsed, this.name, log);
+    this.defaultGroup = new DefaultGroup(this.name, log);
     this.schedules = new Schedules(url, this);
   }
 
@@ -62,7 +65,14 @@ export class Stream {
   }
 
   async prepare(): Promise<void> {
-    if (!this.isPrepared) await this.#setUp(SETUP, this.name);
+    if (!this.isPrepared) await this.readGroups();
+  }
+
+  /** Updates `defaultGroup`. This also prepares the stream. */
+  async readGroups(): Promise<void> {
+    const reply = await this.#setUp(SETUP, this.name);
+    const pairs = reply.flatMap((group, at) => (at % 2 ? [] : [[group, reply[at + 1]] as [string, string[]]]));
+    this.defaultGroup.learn(new Map(pairs));
   }
 
   /** Creates or updates a group, and returns the policy that is in force. */
@@ -74,9 +84,11 @@ export class Stream {
       if (!(error instanceof ServerError && error.code === "OOM")) throw error;
       return this.#setUp(SETUP_WHEN_FULL, ...words, mode);
     };
-    return this.#setUp(SETUP, ...words)
-      .catch(retryAs("memory-full"))
-      .catch(retryAs("disk-full"));
+    return asMap(
+      await this.#setUp(SETUP, ...words)
+        .catch(retryAs("memory-full"))
+        .catch(retryAs("disk-full")),
+    );
   }
 
   /** Recreates all groups at once, so that a busy one misses no job. */
@@ -84,14 +96,14 @@ export class Stream {
     for (const [group, policy] of this.#groups) await this.prepareGroup(group, policy);
   }
 
-  async #setUp(script: string, title: string, ...words: string[]): Promise<Policy> {
+  async #setUp(script: string, title: string, ...words: string[]): Promise<unknown[]> {
     // The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
     const keys = [this.name, `${this.#prefix}:dead`, `${this.#prefix}:options`];
     const [reply] = await this.call(["EVAL", script, keys.length, ...keys, ...words], ["EXISTS", this.name]);
-    const [policy, warnings] = reply as [unknown, string[]];
+    const [pairs, warnings] = reply as [unknown[] | null, string[]];
     for (const warning of warnings) this.log.warn(`${title}: ${warning}`);
     this.isPrepared = true;
-    return asMap(policy);
+    return pairs ?? [];
   }
 
   async schedule(command: Command): Promise<void> {

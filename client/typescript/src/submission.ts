@@ -1,12 +1,13 @@
 /** Encodes a job with a record as an XSUBMIT command. The Python library uses the same format. */
 
 import { randomUUID } from "node:crypto";
+import type { DefaultGroup } from "./default-group.js";
 import { encodeData } from "./encoding.js";
 import { DEFAULT_GROUP, encodeFields, JOB_OPTIONS, type JobOptions, RECORD_OPTIONS, refuseRecurring } from "./entry.js";
 import { stderr } from "./log.js";
 import type { Argument, Command } from "./socket.js";
 import { currentContext } from "./tracing.js";
-import { checkNames, type Duration, DURATION_MS_MAX, label, milliseconds } from "./units.js";
+import { checkNames, dueTime, type Duration, DURATION_MS_MAX, label, milliseconds } from "./units.js";
 
 export const ALLOW_FAILURES = "allow-failures";
 export const INPUTS_MAX = 10_000;
@@ -40,7 +41,7 @@ export interface SubmitOptions extends JobOptions {
   after?: readonly (JobReference | string | number)[];
   /** Runs the job even if one of `after` has not ended as "done". */
   allowFailures?: boolean;
-  /** The group whose handler decides the outcome. The default is the task's group, or "workers". */
+  /** The group whose handler decides the outcome. The default is the task's group, or the one that gets the job. */
   group?: string;
 }
 
@@ -53,6 +54,8 @@ export interface Submission {
   command: Command;
   id: string;
   inputs: string[];
+  /** Replaces the default group in the command. It is missing if a group was given. */
+  chooseGroup?: (groups: DefaultGroup) => void;
 }
 
 export function encodeSubmission(stream: string, data: unknown, options: SubmitOptions, log = stderr): Submission {
@@ -74,7 +77,8 @@ export function encodeSubmission(stream: string, data: unknown, options: SubmitO
   if (after != null) command.push("AFTER", inputs.length, ...inputs);
   if (name != null) command.push("NOTE", "name", name);
   command.push("FIELDS", fields.length / 2, ...fields);
-  return { command, id, inputs };
+  const chooseGroup = (groups: DefaultGroup): void => void (command[2] = groups.of(name?.toString()));
+  return { command, id, inputs, chooseGroup: options.group == null ? chooseGroup : undefined };
 }
 
 function checkCombination(options: SubmitOptions): void {
@@ -91,8 +95,7 @@ function checkCombination(options: SubmitOptions): void {
 }
 
 function encodeTimes({ delay, debounce, maxDelay, expires }: SubmitOptions): Argument[] {
-  const delayMs = delay == null ? 0 : milliseconds("delay", delay);
-  const words: Argument[] = delay == null ? [] : ["IN", delayMs];
+  const [words, delayMs]: [Argument[], number] = delay == null ? [[], 0] : dueTime(delay);
   if (expires != null) {
     const expiresMs = milliseconds("expires", expires, 1);
     if (expiresMs <= delayMs) {

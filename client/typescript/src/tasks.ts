@@ -1,15 +1,16 @@
 /** Named, typed tasks, which share one group. */
 
 import { inspect } from "node:util";
+import { readBySchema } from "./encoding.js";
 import type { JobOptions, NewJob, ScheduleOptions } from "./entry.js";
 import type { JobHandle } from "./handle.js";
 import { checkedFunction } from "./hooks.js";
 import { GROUP, PREPARE, prepareSubmission, type RunningHandler, STREAM } from "./job.js";
 import type { Json, JsonResult } from "./json-type.js";
-import { COUNT_MAX, type Route, type WorkerOptions } from "./options.js";
+import type { Route, WorkerOptions } from "./options.js";
 import type { Stream } from "./stream.js";
 import type { NewSubmission, SubmitOptions } from "./submission.js";
-import { checkNames, type Duration, integer, label, milliseconds } from "./units.js";
+import { checkNames, COUNT_MAX, type Duration, integer, label, milliseconds } from "./units.js";
 
 /** A Standard Schema, as zod, Valibot and ArkType provide. */
 export interface Schema<Output = unknown> {
@@ -131,6 +132,7 @@ export class Task<T, R = unknown> {
     // Adds keep the order of their calls, so only the worker waits for an asynchronous schema.
     if (checked && "then" in checked) checked.catch(() => undefined);
     else if (checked?.issues) throw new TypeError(describeIssues(this.name, checked.issues));
+    if (this.#schema) readBySchema.add(data);
     return [data, { ...options, name: this.name }];
   }
 }

@@ -1,10 +1,12 @@
 /** Parses and checks the values of options. */
 
 import { inspect } from "node:util";
+import { isDate } from "node:util/types";
 
 const UNITS_MS = { ms: 1, s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
 const UNITS_BYTES: Record<string, number> = { k: 2 ** 10, m: 2 ** 20, g: 2 ** 30 };
 export const DURATION_MS_MAX = 365 * UNITS_MS.d;
+export const COUNT_MAX = 1_000_000;
 const LABEL_BYTES_MAX = 1000;
 
 type Unit = keyof typeof UNITS_MS;
@@ -29,6 +31,13 @@ export function milliseconds(option: string, value: unknown, least = 0): number 
     throw new RangeError(`${option} must be from ${least}ms to 365d; got ${inspect(value)}`);
   }
   return Math.round(result);
+}
+
+/** Returns the option IN or AT, and the milliseconds from now. */
+export function dueTime(delay: Duration | Date): [words: [string, number], waitMs: number] {
+  const waitMs = isDate(delay) ? Math.max(delay.getTime() - Date.now(), 0) : milliseconds("delay", delay);
+  if (Number.isNaN(waitMs)) throw new RangeError("delay is an invalid Date");
+  return [isDate(delay) ? ["AT", Math.max(delay.getTime(), 1)] : ["IN", waitMs], waitMs];
 }
 
 /** The inverse of `milliseconds`, in the largest unit that gives a whole number. */

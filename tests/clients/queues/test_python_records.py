@@ -2,8 +2,9 @@
 
 import asyncio
 import threading
-from datetime import date
+from datetime import UTC, date, datetime
 
+import pydantic
 import pytest
 from weir_queue import AsyncQueue, JobFailed, NewJob, ServerError, current_job
 from weir_queue._group import Group
@@ -64,3 +65,34 @@ def test_results_settle_in_batches(queue, monkeypatch):
     queue.run(drain=True)
     assert [job.result() for job in jobs] == list(range(20))
     assert "EACHNOTE" in actions and b"NOTE" not in actions
+
+
+class Sent(pydantic.BaseModel):
+    to: str
+    copy_to: str | None = None
+
+
+class Bounced(Sent):
+    pass
+
+
+@pytest.mark.parametrize("processes", [None, 1])
+def test_models_keep_their_class_and_their_unset_fields(queue, processes) -> None:
+    queue.configure_tasks(processes=processes)
+
+    @queue.task
+    def send(mail: Sent | Bounced) -> Sent | Bounced:
+        return mail
+
+    job = send.submit(Bounced(to="ann"))
+    queue.run(drain=True)
+    assert (type(job.result()), job.result().model_dump(exclude_unset=True)) == (Bounced, {"to": "ann"})
+
+
+def test_a_job_can_wait_until_a_date(queue) -> None:
+    due = datetime(2099, 1, 2, tzinfo=UTC)
+    queue.add(1, delay=due)
+    assert queue.submit(2, delay=due).status().due == queue.jobs("scheduled")[0].due == due
+    assert queue.submit(3, delay=due.replace(year=2001), expires="1h").status().state == "waiting"
+    with pytest.raises(ValueError, match="time zone"):
+        queue.add(4, delay=due.replace(tzinfo=None))

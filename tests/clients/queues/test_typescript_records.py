@@ -94,3 +94,26 @@ def test_results_share_a_command_and_a_refused_one_fails_alone(app, db, queue) -
     jobs.append(queue.submit(50))
     assert command(app, source, "--drain").summary() == {"done": 1, "failed": 1}
     assert [len(job.result()) for job in jobs] == list(range(51))
+
+
+def test_dates_and_the_callback_of_another_group(app):
+    source = """
+    q.onDeadJob((dead) => emit("dead", dead.recordId));
+    const schema = { "~standard": { validate: (value) => ({ value }) } };
+    const fail = () => { throw new Fatal("no"); };
+    const tasks = q.tasks({ group: "mail" }, { plain: fail, parsed: { schema, handler: fail } });
+    await tasks.parsed.add({ parsed: new Date() });
+    await q.submit({ at: new Date() }, { name: "plain", id: "late", delay: new Date(0) });
+    await q.add({}, { delay: new Date("2099-01-02") });
+    emit("due", (await q.jobs("scheduled"))[0].due);
+    await q.run({ drain: true });
+    """
+    program = script(app, source).finish()
+    assert (values(program, "dead"), values(program, "due")) == ([None, "late"], ["2099-01-02T00:00:00.000Z"])
+    assert "data.at is a Date" in program.log and "data.parsed" not in program.log
+
+
+def test_a_child_can_clean_up_after_a_timeout(app, queue):
+    queue.add(1, timeout="100ms")
+    source = 'q.worker({ attempts: 1 }, ({ signal }) => sleep(3e6, 0, { signal }).finally(() => emit("finally")));'
+    assert len(command(app, source, "--drain", "--processes=1").finish().events("finally")) == 1

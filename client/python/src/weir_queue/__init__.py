@@ -4,7 +4,7 @@ from ._dead import DeadJob
 from ._entry import JobOptions, NewJob, SubmitOptions
 from ._errors import QueueError, ServerError, UnavailableError
 from ._handle import AsyncJobHandle, JobHandle
-from ._job import Fatal, Job, RetryAfter, current_job
+from ._job import Fatal, Job, JobInterrupted, RetryAfter, current_job
 from ._listing import JobInfo, JobState, Schedule
 from ._options import WorkerOptions
 from ._queue import AsyncQueue, Queue, run
@@ -27,6 +27,7 @@ __all__ = [
     "JobFailed",
     "JobHandle",
     "JobInfo",
+    "JobInterrupted",
     "JobNotFound",
     "JobOptions",
     "JobState",

@@ -1,25 +1,20 @@
-"""Converts the arguments of a task to a JSON object and back, according to their annotations."""
+"""Converts the arguments of a task to a JSON object, and its result to JSON, and both back."""
 
 import functools
-import inspect
 import json
-import types
-import typing
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ._connection import log
-
-if TYPE_CHECKING:
-    from pydantic import TypeAdapter
+from ._codec import Codec, Stored, signature_of
+from ._entry import Repairable
+from ._json import encode_data, encode_json
 
 
 class Arguments:
     def __init__(self, task: str, function: Callable[..., object]) -> None:
-        self.task, self.function, self.signature = task, function, inspect.signature(function)
+        self.task, self.function, self.signature = task, function, signature_of(function)
         self.rest = ""
         """The name of the parameter `**kwargs`, if there is one."""
-        self.warned: set[str] = set()
         for name, parameter in self.signature.parameters.items():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
                 raise TypeError(f"{task}: arguments are stored by name, so make {name!r} an ordinary parameter")
@@ -27,17 +22,14 @@ class Arguments:
                 self.rest = name
 
     @functools.cached_property
-    def adapters(self) -> "dict[str, TypeAdapter[Any]]":
+    def codecs(self) -> dict[str, Codec | None]:
         """They are built on first use, because an annotation may name a class that is defined after the task."""
-        import pydantic  # It is slow to import, and only tasks need it.
+        import pydantic
 
-        adapters = {}
-        for name, parameter in self.signature.parameters.items():
-            if parameter.annotation is parameter.empty:
-                continue
+        codecs = {}
+        for name, parameter in signature_of(self.function).parameters.items():
             try:
-                if (hint := resolve(parameter.annotation, self.function)) is not Any:
-                    adapters[name] = pydantic.TypeAdapter(hint)
+                codecs[name] = Codec.of(f"{self.task}: the argument {name!r}", parameter.annotation, self.function)
             except NameError as error:
                 raise TypeError(
                     f"{self.task}: the type of {name!r} must be in its module at run time: {error}"
@@ -46,7 +38,7 @@ class Arguments:
                 raise TypeError(
                     f"{self.task}: pydantic cannot store the type of {name!r}; pass an id or a model"
                 ) from error
-        return adapters
+        return codecs
 
     def encode(self, positional: tuple[object, ...], named: Mapping[str, object]) -> dict[str, Any]:
         """Defaults are left out, so a release that lacks a new parameter can run the jobs that do not use it."""
@@ -55,43 +47,60 @@ class Arguments:
         except TypeError as error:
             raise TypeError(f"{self.task}: {error}") from None
         values.update(values.pop(self.rest, {}))
-        return {name: self._convert(self._dump, name, value) for name, value in values.items()}
+        repairs = {}
+        for name, value in values.items():
+            if codec := self._codec_of(name):
+                document, repairs[name] = self._convert(name, codec.dump, value)
+                values[name] = json.loads(document)
+        needed = {name: each for name, each in repairs.items() if each}
+        return Repairable(values, needed) if needed else values
 
-    def decode(self, data: object) -> dict[str, Any]:
-        if not isinstance(data, dict):
+    def decode(self, data: object, stored_repairs: str | None = None) -> dict[str, Any]:
+        repairs = json.loads(stored_repairs) if stored_repairs else {}
+        if not isinstance(data, dict) or not isinstance(repairs, dict):
             raise TypeError(f"{self.task}: the job's data must be an object of the arguments by name")
-        return {name: self._convert(self._load, name, value) for name, value in data.items()}
+        values = dict(data)
+        for name, value in data.items():
+            if codec := self._codec_of(name):
+                values[name] = self._convert(
+                    name, codec.load, Stored(json.dumps(value).encode(), repairs.get(name, []))
+                )
+        return values
 
     def unknown(self, data: object) -> list[str]:
         if self.rest or not isinstance(data, dict):
             return []
         return [name for name in data if name not in self.signature.parameters]
 
-    def _convert(self, convert: Callable[[str, object], object], name: str, value: object) -> object:
-        parameter = name if name in self.signature.parameters else self.rest
+    def _codec_of(self, name: str) -> Codec | None:
+        return self.codecs.get(name if name in self.codecs else self.rest)
+
+    def _convert(self, name: str, convert: Callable[[Any], Any], value: object) -> Any:
         try:
-            return convert(parameter, value) if parameter in self.adapters else value
+            return convert(value)
         except ValueError as error:
             raise ValueError(f"{self.task}: invalid argument {name!r}: {error}") from None
 
-    def _dump(self, parameter: str, value: object) -> object:
-        adapter = self.adapters[parameter]
-        value = adapter.validate_python(value)
-        stored = json.loads(adapter.dump_json(value, by_alias=True, round_trip=True))
-        if self._load(parameter, stored) != value and parameter not in self.warned:
-            self.warned.add(parameter)
-            log.warning(
-                "%s: the argument %r changes on its way through JSON; check its annotation", self.task, parameter
-            )
-        return stored
 
-    def _load(self, parameter: str, value: object) -> object:
-        # Strict types accept a UUID or a date as a string only from JSON text.
-        return self.adapters[parameter].validate_json(json.dumps(value))
+class Returns:
+    def __init__(self, task: str, function: Callable[..., object]) -> None:
+        self.task, self.function = task, function
 
+    @functools.cached_property
+    def codec(self) -> Codec | None:
+        """Without an annotation that pydantic can use, the result must be a JSON value."""
+        import pydantic
 
-def resolve(annotation: object, function: Callable[..., object]) -> Any:
-    """Evaluates one annotation of the function, even if its others name unknown types."""
-    holder = types.SimpleNamespace(__annotations__={"hint": annotation})
-    scope = getattr(inspect.unwrap(function), "__globals__", {})
-    return typing.get_type_hints(holder, scope, include_extras=True)["hint"]
+        try:
+            return Codec.of(f"{self.task}: the result", signature_of(self.function).return_annotation, self.function)
+        except (NameError, pydantic.PydanticUserError):
+            return None
+
+    def dump(self, value: object) -> tuple[bytes, bytes | None]:
+        if not self.codec:
+            return encode_data(self.task, value, "result"), None
+        document, repairs = self.codec.dump(value)
+        return document, encode_json(repairs) if repairs else None
+
+    def load(self, document: bytes, repairs: bytes | None) -> object:
+        return self.codec.load(Stored(document, json.loads(repairs or "[]"))) if self.codec else json.loads(document)

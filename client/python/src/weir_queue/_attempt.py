@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from ._connection import Command, log
+from ._entry import REPAIRS
 from ._exhaustion import MARK_BYTES_MAX, mark_exhausted
 from ._inputs import InputFailed, InputsNotReady
 from ._job import Fatal, Job, RetryAfter
@@ -96,6 +97,10 @@ class Attempt:
     is_at_risk: bool = False
     """Whether it is a suspect or a last attempt, which must not wait in a buffer or share a batch."""
     is_dropped: bool = False
+    was_cut_short: bool = False
+    """Whether the worker has given it its result, because the handler could not."""
+    thread: int | None = None
+    """The thread in which its handler runs, if that is a plain function."""
     turn: int = 0
     started_at: float = 0
     """When it left the buffer."""
@@ -164,7 +169,9 @@ class Attempt:
     def notes(self) -> dict[str, bytes]:
         """Returns the notes that go with the settlement."""
         notes = {} if self.omits_progress else self.job._notes
-        return {**notes, "result": self.job._result} if self.job._result and self.result == DONE else notes
+        if not self.job._result or self.result != DONE:
+            return notes
+        return {**notes, "result": self.job._result, **({REPAIRS: self.job._repairs} if self.job._repairs else {})}
 
     def postpone_commit(self, parked: int = 0) -> None:
         self.commit_at = time.monotonic() + random.uniform(self.commit_pause / 2, self.commit_pause)
@@ -197,8 +204,21 @@ def result_of(error: BaseException | None) -> Result:
 def log_failure(title: str, job: Job[Any], error: BaseException | None) -> None:
     if isinstance(error, InputFailed):  # Its traceback has none of the program's code.
         log.warning("%s: %r failed: %r", title, job, result_of(error).error)
+    elif job._is_reported:
+        log_death(title, job, error)
     elif not isinstance(error, BatchFailed):  # It is logged once for all its jobs.
         log.warning("%s: %r failed", title, job, exc_info=error)
+
+
+def log_death(title: str, job: Job[Any], error: BaseException | None = None) -> None:
+    """Error trackers such as Sentry report the exception of a record at this level."""
+    log.error("%s: giving up on %r; `weir dlq list` shows dead jobs", title, job, exc_info=error)
+
+
+def is_final(job: Job[Any], result: Result, error: BaseException | None) -> bool:
+    """Whether the job dies of an exception of the program."""
+    is_fatal = result.action == "FATAL" or (result.action == "FAIL" and job.is_last_attempt)
+    return is_fatal and not isinstance(error, InputFailed | BatchFailed)
 
 
 def describe(error: BaseException) -> str:

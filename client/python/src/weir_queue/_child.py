@@ -2,11 +2,13 @@
 
 The child first sends None when it is ready, or the text of an error. It then answers each `Request` with None before
 the call and a `Reply` after it, until it receives None. In between, it sends the jobs' notes when they change, and
-receives the indexes of a batch's cancelled jobs.
+receives the indexes of the cancelled jobs. Once all are cancelled, it interrupts the handler.
 """
 
 import asyncio
+import concurrent.futures
 import contextlib
+import contextvars
 import math
 import os
 import queue
@@ -16,7 +18,7 @@ from multiprocessing.connection import Connection
 from typing import Any, NamedTuple
 
 from . import _django
-from ._attempt import Attempt, Result, describe, log_failure, result_of
+from ._attempt import Attempt, Result, describe, is_final, log_failure, result_of
 from ._connection import Command
 from ._executor import LocalExecutor
 from ._exit import flush_output
@@ -24,6 +26,7 @@ from ._fork_server import PARENT_CHECK_SECONDS, kill
 from ._held import TICK_SECONDS
 from ._job import Job
 from ._loop import Loop, run_loop
+from ._main_thread import MainThread
 from ._options import Definition
 from ._signals import ignore_signals
 from ._threads import Threads
@@ -41,6 +44,8 @@ class Outcome(NamedTuple):
     writes: list[Command]
     written_bytes: int
     value: bytes | None
+    repairs: bytes | None
+    is_reported: bool
 
 
 class Reply(NamedTuple):
@@ -54,71 +59,101 @@ def serve_parent(definition: Definition, run: Sequence[Definition], pipe: Connec
     # The parent learns of a crash when the pipe closes, so a process that a handler forks must not keep it open.
     os.register_at_fork(after_in_child=pipe.close)
     _django.leave_parent()
-    with contextlib.suppress(EOFError, ConnectionError):  # The parent is gone.
-        run_loop(serve(definition, run, pipe))
+    main = None if all(each.is_async for each in definition.handlers) else MainThread()
+
+    def run_event_loop() -> None:
+        with contextlib.suppress(EOFError, ConnectionError):  # The parent is gone.
+            run_loop(serve(definition, run, pipe, main))
+
+    if main:
+        # The loop keeps running beside a plain handler, which may also start one of its own.
+        ended = concurrent.futures.ThreadPoolExecutor(1, "weir_loop").submit(
+            contextvars.copy_context().run, run_event_loop
+        )
+        ended.add_done_callback(lambda _: main.stop())
+        main.serve()
+        ended.result()
+    else:
+        run_event_loop()
     flush_spans()
+    # A forked process does not run the exit function that would do this.
+    if flush_events := getattr(sys.modules.get("sentry_sdk"), "flush", None):
+        flush_events()
 
 
-async def serve(definition: Definition, run: Sequence[Definition], pipe: Connection) -> None:
+async def serve(definition: Definition, run: Sequence[Definition], pipe: Connection, main: MainThread | None) -> None:
     watch_fork_server(os.getppid())
     async with contextlib.AsyncExitStack() as stack:
         try:
-            await stack.enter_async_context(definition.hooks.started())
+            await stack.enter_async_context(definition.hooks.started(main))
         except Exception as error:  # noqa: BLE001 - The parent raises it.
             pipe.send(describe(error))
             return
-        errors: queue.SimpleQueue[BaseException | None] = queue.SimpleQueue()
-        executor = LocalExecutor(definition, stack.enter_context(Loop()), lambda _, error: errors.put(error))
-        await Threads("weir_child").call(run_jobs, executor, errors, run, pipe)
+        session = Session(definition, stack.enter_context(Loop()), pipe, main)
+        await Threads("weir_child").call(session.run_jobs, run)
 
 
-def run_jobs(
-    executor: LocalExecutor,
-    errors: queue.SimpleQueue[BaseException | None],
-    run: Sequence[Definition],
-    pipe: Connection,
-) -> None:
-    definition = executor.definition
-    pipe.send(None)
-    while request := pipe.recv():
-        if not isinstance(request, Request):
-            continue  # The batch ended before this cancellation arrived.
-        jobs: list[Job[Any]] = [Job(definition.stream, each) for each in request.jobs]
+class Session:
+    def __init__(self, definition: Definition, loop: Loop, pipe: Connection, main: MainThread | None) -> None:
+        self.definition, self.pipe, self.main = definition, pipe, main
+        self.outcomes: queue.SimpleQueue[Outcome] = queue.SimpleQueue()
+        self.executor = LocalExecutor(definition, loop, self._conclude, main)
+
+    def run_jobs(self, run: Sequence[Definition]) -> None:
+        self.pipe.send(None)
+        while request := self.pipe.recv():
+            if not isinstance(request, Request):
+                continue  # The call ended before this cancellation arrived.
+            outcomes = self._call(request)
+            # A later job may get this process killed.
+            flush_output()
+            size = resident_bytes() if self.definition.child_bytes_max < math.inf else 0
+            self.pipe.send(Reply(outcomes, size, any(each.stop_requested for each in run)))
+        if self.main:
+            self.main.is_interrupted = False
+
+    def _call(self, request: Request) -> list[Outcome]:
+        jobs: list[Job[Any]] = [Job(self.definition.stream, each) for each in request.jobs]
         lead, *others = (Attempt(job, receipt=b"", lease=math.inf, renewed_at=0) for job in jobs)
         lead.batch, lead.job.is_last_attempt = [lead, *others], request.is_last_attempt
         lead.span.resume(request.trace)
-        pipe.send(None)
-        executor.start([lead])
-        ends = [await_handler(jobs, errors, pipe), *(errors.get() for _ in others)]
-        outcomes = [conclude(definition, job, error) for job, error in zip(jobs, ends, strict=True)]
+        self.pipe.send(None)
+        self.executor.start([lead])
+        outcomes = [self._await_handler(lead), *(self.outcomes.get() for _ in others)]
         lead.batch = ()
-        # A later job may get this process killed.
-        flush_output()
-        size = resident_bytes() if definition.child_bytes_max < math.inf else 0
-        pipe.send(Reply(outcomes, size, any(each.stop_requested for each in run)))
+        return outcomes
 
+    def _conclude(self, attempt: Attempt, error: BaseException | None) -> None:
+        job, result = attempt.job, result_of(error)
+        job._is_over = True
+        if result.action in ("FAIL", "FATAL") and not job._is_cancelled():
+            job._is_reported = is_final(job, result, error)
+            log_failure(self.definition.title, job, error)
+        self.outcomes.put(Outcome(result, job._writes, job._written_bytes, job._result, job._repairs, job._is_reported))
 
-def conclude(definition: Definition, job: Job[Any], error: BaseException | None) -> Outcome:
-    result, job._is_over = result_of(error), True
-    if result.action in ("FAIL", "FATAL"):
-        log_failure(definition.title, job, error)
-    return Outcome(result, job._writes, job._written_bytes, job._result)
+    def _await_handler(self, lead: Attempt) -> Outcome:
+        jobs, sent = [each.job for each in lead.members], dict[int, dict[str, bytes]]()
+        while True:
+            try:
+                return self.outcomes.get(timeout=TICK_SECONDS)
+            except queue.Empty:
+                if self.pipe.poll():
+                    self._cancel(lead, [jobs[index] for index in self.pipe.recv()])
+            finally:
+                if changed := {
+                    index: job._notes for index, job in enumerate(jobs) if job._notes != sent.get(index, {})
+                }:
+                    self.pipe.send(changed)
+                    sent |= changed
 
-
-def await_handler(
-    jobs: list[Job[Any]], errors: queue.SimpleQueue[BaseException | None], pipe: Connection
-) -> BaseException | None:
-    sent: dict[int, dict[str, bytes]] = {}
-    while True:
-        try:
-            return errors.get(timeout=TICK_SECONDS if len(jobs) > 1 or jobs[0].record_id else None)
-        except queue.Empty:
-            for index in pipe.recv() if len(jobs) > 1 and pipe.poll() else ():
-                jobs[index].cancelled.set()
-        finally:
-            if changed := {index: job._notes for index, job in enumerate(jobs) if job._notes != sent.get(index, {})}:
-                pipe.send(changed)
-                sent |= changed
+    def _cancel(self, lead: Attempt, jobs: list[Job[Any]]) -> None:
+        for job in jobs:
+            job.cancelled.set()
+        if all(each.job._is_cancelled() for each in lead.members):
+            if self.main and (lead.thread or not lead.needs_loop):
+                self.main.interrupt()
+            else:
+                self.executor.loop.cancel(lead)
 
 
 def watch_fork_server(pid: int) -> None:

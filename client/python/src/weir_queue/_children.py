@@ -12,6 +12,7 @@ from ._attempt import RETURNED, Attempt, Result
 from ._child import Reply, Request
 from ._connection import WARN_EVERY_SECONDS, log
 from ._errors import QueueError
+from ._executor import KILL_SECONDS
 from ._fork_server import Child, ForkServer
 from ._held import TICK_SECONDS, HeldJobs
 from ._hooks import STOP_SECONDS
@@ -81,6 +82,7 @@ class Children:
 
     def _end_call(self, lead: Attempt, result: Result) -> None:
         for attempt in lead.members:
+            attempt.was_cut_short = True
             if self.held.ended(attempt, result):
                 log.warning("%s: %r failed: %s", self.definition.title, attempt.job, result.error)
 
@@ -114,6 +116,8 @@ class Children:
                 log.warning("%s: an idle child process %s", self.definition.title, ending)
                 return None if jobs else ending
             if not (reply := await_reply(child, attempt)):
+                if is_cancelled(attempt):
+                    self._interrupt(child, attempt)
                 error = f"Crashed: the child process {self._end(child)}"
                 self._end_call(attempt, Result("FAIL", error, together=len(attempt.members)))
                 return None
@@ -122,14 +126,29 @@ class Children:
                 self.ready.discard(child)
             if reply.stop_requested:
                 self.definition.stop_requested = True
-            for each, (result, writes, size, value) in zip(attempt.members, reply.outcomes, strict=True):
-                each.job._writes, each.job._written_bytes, each.job._result = writes, size, value
+            for each, outcome in zip(attempt.members, reply.outcomes, strict=True):
+                job = each.job
+                result, job._writes, job._written_bytes, job._result, job._repairs, job._is_reported = outcome
                 self.held.ended(each, result)
         with contextlib.suppress(OSError):
             child.pipe.send(None)
             child.pipe.poll(STOP_SECONDS)
         self._end(child)
         return None
+
+    def _interrupt(self, child: Child, attempt: Attempt) -> None:
+        """Lets the handler clean up, and the child stop. An interruption can leave any state behind, so it gets no other job."""
+        self.ready.discard(child)
+        deadline = time.monotonic() + KILL_SECONDS
+        with contextlib.suppress(EOFError, OSError):
+            # A write to a dead child raises SIGPIPE, which the program may not ignore.
+            has_replied = False
+            while child.pipe.poll() and not has_replied:
+                has_replied = isinstance(child.pipe.recv(), Reply)
+            child.pipe.send(None if has_replied else set(range(len(attempt.members))))
+            while (seconds := deadline - time.monotonic()) > 0 and child.pipe.poll(seconds):
+                if isinstance(child.pipe.recv(), Reply):
+                    child.pipe.send(None)
 
     def _end(self, child: Child) -> str:
         self.ready.discard(child)

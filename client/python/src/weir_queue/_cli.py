@@ -9,11 +9,11 @@ import os
 import sys
 from pathlib import Path
 
+from . import _spawn
 from ._django import load_project, load_project_if_possible, needs_setup
 from ._errors import QueueError
 from ._exit import limit_exit
-from ._options import PROCESSES_MAX
-from ._queue import defined
+from ._options import PROCESSES_MAX, defined
 from ._runner import Runner
 from ._units import integer, milliseconds
 from ._worker import Summary
@@ -53,6 +53,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--json", action="store_true", help="print the final counts as JSON")
     parser.add_argument("--processes", type=int, metavar="N", help="run each worker's handlers in N child processes")
+    parser.add_argument("--start-method", choices=["fork", "spawn"], help="how child processes start (fork)")
     parser.add_argument(
         "--django",
         metavar="SETTINGS",
@@ -70,7 +71,7 @@ def load_before_django(parser: argparse.ArgumentParser, modules: list[str]) -> N
         if not needs_setup(error):
             raise
         # The interrupted modules are imported again, and would define their workers twice.
-        handlers = [handler for each in defined for handler in (each.handler, *each.tasks.values()) if handler]
+        handlers = [handler for each in defined for handler in each.handlers]
         if any(getattr(handler.function, "__module__", __name__) not in sys.modules for handler in handlers):
             parser.error("a module uses Django's models after it has defined a worker; pass --django SETTINGS")
     load_project_if_possible()
@@ -95,10 +96,23 @@ def load_all(parser: argparse.ArgumentParser, modules: list[str], settings: str 
         parser.error("the modules define no worker; define one with @queue.worker() or @queue.task()")
 
 
+def load_again(modules: list[str], settings: str | None) -> None:
+    """A spawned child process starts here."""
+    load_all(make_parser(), modules, settings)
+    configure_logging()
+
+
+def configure_logging() -> None:
+    """This does nothing if a module has configured logging."""
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+
+
 def work(options: argparse.Namespace) -> Summary:
     for definition in defined:
         if options.processes and not definition.is_callback:
             definition.processes = options.processes
+        definition.start_method = options.start_method or definition.start_method
+    _spawn.command_line = [options.modules, options.django]
     runner, status = Runner(defined, {"drain": options.drain, "grace": options.grace, "exit_if_blocked": True}), 1
     try:
         summary, status = runner.run_blocking(waits_for_threads=False), 0
@@ -119,8 +133,7 @@ def main() -> None:
         parser.error(str(error))
     try:
         load_all(parser, options.modules, options.django)
-        # This does nothing if a module has configured logging.
-        logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+        configure_logging()
         summary = dataclasses.asdict(work(options))
     except QueueError as error:
         sys.exit(f"weir-queue: {error}")

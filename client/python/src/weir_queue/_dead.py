@@ -1,10 +1,13 @@
 """The callback for dead jobs. It is a worker on the dead-letter stream, so it is as durable as a job."""
 
+import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic
 
+from ._connection import as_map, log, text
 from ._entry import DEFAULT_GROUP, T
+from ._errors import ServerError
 from ._exhaustion import reason_of
 from ._hooks import Hooks
 from ._job import Fatal, Job
@@ -27,12 +30,14 @@ class DeadJob(Generic[T]):
     reason: str
     """One of "nack", "fatal", "ack-timeout" and "consumer-removed"."""
     attempts: int
+    record_id: str | None = None
+    """The id that `submit` returned, unless the job has no record any more."""
 
 
 class Callback(Handler):
-    def __init__(self, function: Callable[[DeadJob[Any]], object], queue: str, group: str) -> None:
+    def __init__(self, function: Callable[[DeadJob[Any]], object], queue: Stream, group: str) -> None:
         super().__init__(function)
-        self.origin = queue, group
+        self.queue, self.group = queue, group
         # A letter of another origin gives nothing to await. The executor still awaits the result of an async callback.
         self.is_async = False
 
@@ -47,20 +52,42 @@ class Callback(Handler):
     def call(self, job: Job[Any]) -> object:
         fields = job.fields
         # Several queues can share a dead-letter stream.
-        if (fields.get("dead-stream"), fields.get("dead-group")) != self.origin:
+        if (fields.get("dead-stream"), fields.get("dead-group")) != (self.queue.name, self.group):
             return None
         error, attempts = fields.get("dead-error"), int(fields["dead-deliveries"])
         reason = reason_of(fields["dead-reason"], error)
-        return self.function(DeadJob(fields["dead-id"], job.name, job.key, job.data, error, reason, attempts))
+        entry = fields["dead-id"]
+        return self.function(DeadJob(entry, job.name, job.key, job.data, error, reason, attempts, self._record(entry)))
+
+    def _record(self, entry: str) -> str | None:
+        try:
+            record = as_map(self.queue.call(["XINFO", "ENTRY", self.queue.name, self.group, entry])[0]).get("job")
+        except ServerError:  # The group is gone, or the server is too old for records.
+            return None
+        return text(record) if record else None
+
+
+class CallbackDefinition(Definition):
+    handler: Callback
+
+    def prepare(self) -> dict[str, Any]:
+        queue, group = self.handler.queue, self.handler.group
+        if not queue.default_group.declared:
+            with contextlib.suppress(ServerError):
+                if (groups := queue.read_groups()) and group not in groups:
+                    message = "%s: on_dead_job waits for the group %r, but the queue has only %s; set its group"
+                    log.warning(message, queue.name, group, ", ".join(map(repr, groups)))
+        return super().prepare()
 
 
 def callback_definition(
-    queue: str, letters: Stream, hooks: Hooks, function: Callable[[DeadJob[Any]], object], options: WorkerOptions
+    queue: Stream, letters: Stream, hooks: Hooks, function: Callable[[DeadJob[Any]], object], options: WorkerOptions
 ) -> Definition:
     if "names" in options:
         raise TypeError("on_dead_job gets all dead jobs of its group; check their name in the callback")
     group = label("group", options.get("group", DEFAULT_GROUP))
-    definition = Definition(letters, hooks, Callback(function, queue, group), options | {"group": f"on-dead:{group}"})
+    callback = Callback(function, queue, group)
+    definition = CallbackDefinition(letters, hooks, callback, options | {"group": f"on-dead:{group}"})
     definition.policy["filter"] = ["dead-group", "1", group]
     definition.middleware, definition.is_callback = [], True
     return definition

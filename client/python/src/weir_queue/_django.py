@@ -53,7 +53,7 @@ def is_in_use() -> bool:
 
 
 @contextlib.contextmanager
-def job_scope() -> Iterator[None]:
+def job_scope(may_keep: bool = True) -> Iterator[None]:
     """A thread keeps a connection for CONN_MAX_AGE. It is checked first, so that a restart costs no job an attempt."""
     for connection in open_connections():
         with contextlib.suppress(NotImplementedError):  # MongoDB's backend has no such check.
@@ -62,7 +62,7 @@ def job_scope() -> Iterator[None]:
     try:
         yield
     finally:
-        clean_up(may_keep=True)
+        clean_up(may_keep)
 
 
 @contextlib.asynccontextmanager

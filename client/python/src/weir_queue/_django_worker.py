@@ -1,23 +1,76 @@
 """Runs a job as a task of `django.tasks`, and sends Django's signals."""
 
+import dataclasses
+import functools
 import json
 import os
 import socket
 from datetime import UTC, datetime
+from importlib import import_module
 from typing import Any
 
-from django.tasks import TaskContext, TaskResult, TaskResultStatus
+from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
+from . import _django
 from ._attempt import result_of
+from ._codec import signature_of
 from ._django_results import decode_result, encode_attempts, encode_error, find_task, update
 from ._handle import JobHandle
 from ._job import Job
 from ._json import encode_json
+from ._options import Handler
 from ._status import JobStatus
+
+CHECKED = "checked"
+"""Whether the arguments fit the task in the program that has enqueued it."""
+
+
+class TaskRunner(Handler):
+    reports_deaths = True
+
+    def __init__(self, backend: BaseTaskBackend) -> None:
+        super().__init__(functools.partial(run_task, backend))
+        self.backend = backend
+
+    def lacks(self, job: Job[Any]) -> str | None:
+        module, _, name = (job.name or "").rpartition(".")
+        try:
+            if (task := getattr(import_module(module), name, None)) is None:
+                return job.name
+            job._decode()
+            if job.data.get(CHECKED) and not fits(task, job.data["args"], job.data["kwargs"]):
+                return f"{job.name} with these arguments"
+        except ModuleNotFoundError as error:
+            return job.name if f"{module}.".startswith(f"{error.name}.") else None
+        except Exception:  # noqa: BLE001 - The attempt fails with this error.
+            return None
+        return None
+
+    def report_death(self, job: Job[Any], error: str) -> None:
+        job._decode()
+        task = find_task(job.name or "(no name)", job.data, self.backend.alias, job._stream.name)
+        ended = dataclasses.replace(status_of(job), state="dead", error=error, ended=datetime.now(UTC))
+        with _django.job_scope(may_keep=False):
+            task_finished.send_robust(type(self.backend), task_result=decode_result(task, job.data, ended))
+
+
+def fits(task: "Task[..., Any]", args: Any, kwargs: Any) -> bool:
+    """Whether the task has a parameter for each argument."""
+    try:
+        signature_of(task.func).bind_partial(*[None] * task.takes_context, *args, **kwargs)
+    except (TypeError, ValueError):
+        return False
+    return True
+
+
+def status_of(job: Job[Any]) -> JobStatus[Any]:
+    # The job of a schedule has no record.
+    stored = JobHandle[Any](job._stream, job.record_id).status() if job.record_id else None
+    return stored or JobStatus(id=job.id, state="running", attempt=job.attempt, started=datetime.now(UTC))
 
 
 def run_task(backend: BaseTaskBackend, job: Job[Any]) -> object:
@@ -27,6 +80,8 @@ def run_task(backend: BaseTaskBackend, job: Job[Any]) -> object:
     try:
         value = storable(job, result.task.call(*context, *result.args, **result.kwargs))
     except BaseException as error:
+        if job._is_cancelled():
+            raise
         action = result_of(error).action
         if action != "SILENT":
             result.errors.append(encode_error(error))
@@ -41,10 +96,7 @@ def run_task(backend: BaseTaskBackend, job: Job[Any]) -> object:
 
 def start(backend: BaseTaskBackend, job: Job[Any]) -> "TaskResult[..., Any]":
     task = find_task(job.name or "(no name)", job.data, backend.alias, job._stream.name)
-    # The job of a schedule has no record.
-    stored = JobHandle(job._stream, job.record_id).status() if job.record_id else None
-    status = stored or JobStatus(id=job.id, state="running", attempt=job.attempt, started=datetime.now(UTC))
-    result = decode_result(task, job.data, status)
+    result = decode_result(task, job.data, status_of(job))
     result.worker_ids[-1:] = [f"{socket.gethostname()}-{os.getpid()}"]
     job._note("attempts", encode_attempts(result))
     return result
@@ -52,7 +104,7 @@ def start(backend: BaseTaskBackend, job: Job[Any]) -> "TaskResult[..., Any]":
 
 def storable(job: Job[Any], value: object) -> object:
     """Fails before `task_finished` can report a success."""
-    job._keep_result(value, lambda value: encode_json(normalize_json(value)))
+    job._keep_result(value, lambda value: (encode_json(normalize_json(value)), None))
     return json.loads(job._result or b"null")
 
 

@@ -3,12 +3,13 @@
 import hashlib
 import secrets
 from collections.abc import Sequence
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypedDict, Unpack
 
 from ._connection import Argument, Command
-from ._json import encode_data
+from ._json import encode_data, encode_json
 from ._tracing import current_context
-from ._units import Duration, check_names, integer, label, milliseconds
+from ._units import COUNT_MAX, Duration, check_names, due_time, integer, label, milliseconds
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -21,6 +22,7 @@ else:
 
 BYTES_MAX = 8 << 20
 DEFAULT_GROUP = "workers"
+REPAIRS, TIMEOUT, ATTEMPTS = "repairs", "timeout-ms", "max-attempts"
 
 
 class FieldOptions(TypedDict, total=False):
@@ -30,13 +32,17 @@ class FieldOptions(TypedDict, total=False):
     """Jobs with the same key run one at a time, in order. Keys take turns."""
     priority: int | None
     """From 1 (urgent) to 5. The default is 3."""
+    timeout: Duration | None
+    """Replaces the timeout of the job's task or worker."""
+    attempts: int | None
+    """Replaces the attempts of the job's task. The group's `attempts` still apply."""
 
 
 class JobOptions(FieldOptions, total=False):
     id: str | int | None
     """Adding the same id again does nothing, for an hour or until 150,000 other ids have been added."""
-    delay: Duration | None
-    """The job joins the queue after this time."""
+    delay: Duration | datetime | None
+    """The job joins the queue after this duration, or at this time."""
 
 
 class JobReference:
@@ -62,7 +68,7 @@ class SubmitOptions(JobOptions, total=False):
     allow_failures: bool | None
     """Runs the job however the jobs in `after` have ended. Otherwise it dies unless all are done."""
     group: str | None
-    """The group whose outcome the record shows. The default is the group of the job's task, or else "workers"."""
+    """The group whose outcome the record shows. The default is the group of the job's task, or the one that gets it."""
 
 
 class ScheduleOptions(FieldOptions, total=False):
@@ -82,9 +88,19 @@ class NewJob(Generic[T]):
         self.data, self.options = data, options
 
 
+class Repairable(dict[str, Any]):
+    """The arguments of a task, with their repairs by name."""
+
+    def __init__(self, values: dict[str, Any], repairs: dict[str, Any]) -> None:
+        super().__init__(values)
+        self.repairs = repairs
+
+
 class Addition(NamedTuple):
     command: Command
-    timer_id: str | None
+    id: str
+    """The given or generated id."""
+    is_delayed: bool = False
 
 
 def encode_job(stream: str, data: object, options: JobOptions, in_commit: bool = False) -> Addition:
@@ -98,15 +114,15 @@ def encode_job(stream: str, data: object, options: JobOptions, in_commit: bool =
     given = options.get("id")
     job_id = secrets.token_hex(16) if given is None else label("id", given)
     if (delay := options.get("delay")) is not None:
-        timer: Command = ["XSCHEDULE", "ADD", stream, f"job:{job_id}", "IN", milliseconds("delay", delay)]
-        return Addition([*timer, *fields], job_id)
+        timer: Command = ["XSCHEDULE", "ADD", stream, f"job:{job_id}", *due_time(delay)[0]]
+        return Addition([*timer, *fields], job_id, is_delayed=True)
     # The server remembers 10,000 ids per producer name. 32 names stay just below its limit of 64 MiB per stream, and
     # generated ids have their own 16, so that they never displace the user's.
     digest = job_id if given is None else hashlib.sha256(job_id.encode()).hexdigest()
     deduplication = ["IDMP", f"{'auto' if given is None else 'id'}-{digest[0]}", digest[1:25]]
     if in_commit:
-        return Addition(["XADD", stream, *([] if given is None else deduplication), "*", *fields], None)
-    return Addition(["XADD", stream, "NOMKSTREAM", *deduplication, "*", *fields], None)
+        return Addition(["XADD", stream, *([] if given is None else deduplication), "*", *fields], job_id)
+    return Addition(["XADD", stream, "NOMKSTREAM", *deduplication, "*", *fields], job_id)
 
 
 def encode_schedule(stream: str, schedule_id: str, data: object, options: ScheduleOptions) -> Command:
@@ -140,6 +156,12 @@ def encode_fields(stream: str, data: object, options: FieldOptions) -> list[Argu
         fields += ["key", label("key", key)]
     if (priority := options.get("priority")) is not None:
         fields += ["priority", integer("priority", priority, 5)]
+    if (timeout := options.get("timeout")) is not None:
+        fields += [TIMEOUT, milliseconds("timeout", timeout, least=1)]
+    if (attempts := options.get("attempts")) is not None:
+        fields += [ATTEMPTS, integer("attempts", attempts, COUNT_MAX)]
+    if isinstance(data, Repairable):
+        fields += [REPAIRS, encode_json(data.repairs)]
     return fields
 
 

@@ -5,6 +5,7 @@ import contextlib
 import contextvars
 import functools
 import inspect
+import threading
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Protocol, cast
 
@@ -17,8 +18,11 @@ from ._inputs import has_inputs, load_inputs
 from ._job import RetryAfter
 from ._loop import Loop
 from ._options import Definition, Handler
+from ._runaways import Runaways
 from ._threads import Threads, outlast
 
+# A cancelled handler in a child process has this long to clean up.
+KILL_SECONDS = 3.0
 STOPPED = "the worker stopped before the job began"
 CHANGED_LIST = "the batch handler has changed its list; change a copy, and return the outcomes in the original order"
 
@@ -43,10 +47,15 @@ class LocalExecutor:
     can_kill = False
 
     def __init__(
-        self, definition: Definition, loop: Loop, on_end: Callable[[Attempt, BaseException | None], None]
+        self,
+        definition: Definition,
+        loop: Loop,
+        on_end: Callable[[Attempt, BaseException | None], None],
+        threads: Threads | None = None,
     ) -> None:
         self.definition, self.loop, self.on_end = definition, loop, on_end
-        self.context, self.threads = contextvars.copy_context(), Threads(definition.title, self._close_connections)
+        self.context, self.runaways = contextvars.copy_context(), Runaways()
+        self.threads = threads or Threads(definition.title, self._close_connections)
         self.layers = list(definition.middleware)
         self.loop_layers = max((index + 1 for index, layer in enumerate(self.layers) if layer.is_async), default=0)
         """Around a plain function, this many layers run on the loop, and the others in the function's thread."""
@@ -73,6 +82,7 @@ class LocalExecutor:
 
     def cancel(self, attempt: Attempt) -> None:
         self.loop.cancel(attempt)
+        self.runaways.watch(attempt)
 
     def is_held_up(self, attempt: Attempt) -> bool:
         return self.loop.is_held_up(attempt)
@@ -114,7 +124,7 @@ class LocalExecutor:
             lead.span.activate()
             current.set(jobs)
             with _django.job_scope() if self._uses_django() else contextlib.nullcontext():
-                outcomes = self._resolve(lead, handler.function(argument := list(jobs)))
+                outcomes = self._call_plain(lead, handler.function, argument := list(jobs))
                 if outcomes is not None and len(jobs) > 1 and argument != jobs:
                     raise ValueError(CHANGED_LIST)
                 errors |= handler.keep_results(jobs, outcomes)
@@ -125,6 +135,8 @@ class LocalExecutor:
             errors |= share_error(self.definition.title, jobs, error)
         for attempt in lead.members:
             self.on_end(attempt, errors.get(attempt.job))
+        for each in errors.values():
+            drop_tracebacks(each)
 
     def _call(self, attempt: Attempt, handler: Handler, layers: Sequence[Layer]) -> None:
         with contextlib.ExitStack() as stack:
@@ -135,7 +147,15 @@ class LocalExecutor:
             self._call_handler(attempt, handler)
 
     def _call_handler(self, attempt: Attempt, handler: Handler) -> None:
-        handler.keep_result(attempt.job, self._resolve(attempt, handler.call(attempt.job)))
+        handler.keep_result(attempt.job, self._call_plain(attempt, handler.call, attempt.job))
+
+    def _call_plain(self, attempt: Attempt, function: Callable[[Any], object], argument: object) -> object:
+        attempt.thread = threading.get_ident()
+        try:
+            result = function(argument)
+        finally:
+            self.runaways.leave(attempt)
+        return self._resolve(attempt, result)
 
     def _resolve(self, attempt: Attempt, result: object) -> object:
         """Awaits the result on the loop if necessary. A decorator or a lambda can hide an async function."""
@@ -143,9 +163,12 @@ class LocalExecutor:
             return result
         attempt.needs_loop = True
         value, error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
-        if error is not None:
-            raise error
-        return value
+        try:
+            if error is not None:
+                raise error
+            return value
+        finally:
+            del error  # Its traceback holds this frame.
 
     async def _await(self, attempt: Attempt, result: Awaitable[object]) -> tuple[object, BaseException | None]:
         self.loop.track(attempt, cast(asyncio.Task[Any], asyncio.current_task()))
@@ -172,6 +195,8 @@ class LocalExecutor:
                 handler.keep_result(attempt.job, await cast("Awaitable[object]", handler.call(attempt.job)))
         except BaseException as error:  # noqa: BLE001 - Even SystemExit only fails the job.
             self.on_end(attempt, error)
+            if not handler.is_async:
+                drop_tracebacks(error)
         else:
             self.on_end(attempt, None)
         finally:
@@ -190,3 +215,13 @@ class LocalExecutor:
                 handler.keep_result(attempt.job, await cast("Awaitable[object]", handler.call(attempt.job)))
             else:
                 await outlast(self.threads.call(self._call, attempt, handler, self.layers[self.loop_layers :]))
+
+
+def drop_tracebacks(error: BaseException | None) -> None:
+    """Frees the frames of an error that one of them holds, in a list of outcomes or a future. No collection is needed then."""
+    unvisited, seen = [error], set[int]()
+    while unvisited:
+        if (error := unvisited.pop()) is not None and id(error) not in seen:
+            seen.add(id(error))
+            error.__traceback__ = None
+            unvisited += [error.__cause__, error.__context__]

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import json
 import math
 from collections.abc import Iterator
 from concurrent.futures import Future
@@ -12,7 +11,7 @@ from . import _records
 from ._context import current
 from ._entry import JobReference, T
 from ._records import Record
-from ._status import JobFailed, JobNotFound, JobStatus, Loader, RecordState, decode_status
+from ._status import JobFailed, JobNotFound, JobStatus, Loader, RecordState, decode_status, load_json
 from ._stream import Stream
 from ._threads import in_thread
 from ._units import Duration, milliseconds
@@ -25,7 +24,7 @@ LAST_POLL_SECONDS = 1
 class BaseHandle(JobReference, Generic[T]):
     def __init__(self, stream: Stream, job_id: str, merged: bool = False) -> None:
         self._stream, self._queue, self.id = stream, stream.name, job_id
-        self._load: Loader = json.loads
+        self._load: Loader = load_json
         self.merged = merged
         """Whether `unique` or `debounce` has merged the submission into another job. `id` is then that job's."""
 

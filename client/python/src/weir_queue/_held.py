@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Sequence
 
-from ._attempt import CANCELLED, Attempt, Result, log_failure, result_of
+from ._attempt import CANCELLED, Attempt, Result, is_final, log_failure, result_of
 from ._suspects import gate
 
 TICK_SECONDS = 0.05
@@ -61,7 +61,10 @@ class HeldJobs:
             self.running.update(admitted)
 
     def handler_ended(self, attempt: Attempt, error: BaseException | None) -> None:
-        if self.ended(attempt, result_of(error), error):
+        result = result_of(error)
+        if error is not None and not attempt.result:
+            attempt.job._is_reported = is_final(attempt.job, result, error)
+        if self.ended(attempt, result, error):
             log_failure(self.title, attempt.job, error)
 
     def ended(self, attempt: Attempt, result: Result, error: BaseException | None = None) -> bool:
@@ -70,8 +73,8 @@ class HeldJobs:
             self.running.discard(attempt)
             self.abandoned.discard(attempt)
         is_failure = result.action in ("FAIL", "FATAL")
-        if is_failure and not attempt.result:
-            attempt.span.exception = error
+        if is_failure and error is not None and not attempt.result:
+            attempt.span.record(error)
         return self.finish(attempt, result) and is_failure and not attempt.is_dropped
 
     def finish(self, attempt: Attempt, result: Result, settle_at: float = 0) -> bool:

@@ -37,9 +37,9 @@ class Hooks:
             raise TypeError("middleware must be a function of the job with one yield, where the handler runs")
 
     @contextlib.asynccontextmanager
-    async def started(self) -> AsyncIterator[None]:
+    async def started(self, given: Threads | None = None) -> AsyncIterator[None]:
         """Plain functions share one thread, so that they may block."""
-        with Threads("weir_hooks") as threads:
+        with given or Threads("weir_hooks") as threads:
             for hook in self.on_start:
                 await call(hook, threads)
             try:

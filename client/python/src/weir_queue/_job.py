@@ -10,7 +10,7 @@ from datetime import UTC
 from email.utils import parsedate_to_datetime
 from typing import Any, Generic, Self, TypeVar, Unpack, cast
 
-from ._connection import Argument, Command, as_map, text
+from ._connection import Argument, Command, as_map, log, text
 from ._context import current
 from ._entry import BYTES_MAX, JobOptions, SubmitOptions, T, encode_job, size_of
 from ._errors import QueueError
@@ -28,12 +28,17 @@ U = TypeVar("U")
 WRITES_MAX = INPUTS_MAX + 1
 PROGRESS_BYTES_MAX = 64 << 10
 RESULT_BYTES_MAX = 1 << 20
+NOTES_MARGIN = PROGRESS_BYTES_MAX + 2048
 # These would end the commit's transaction, or change its connection.
 FORBIDDEN = {b"MULTI", b"EXEC", b"DISCARD", b"WATCH", b"SELECT", b"RESET", b"QUIT", b"AUTH", b"HELLO", b"CLIENT"}
 
 
 class Fatal(Exception):
     """Raise this in a handler to dead-letter the job without further attempts."""
+
+
+class JobInterrupted(BaseException):
+    """Stops a cancelled handler that is a plain function. `except Exception` does not catch it, and `finally` runs."""
 
 
 class RetryAfter(Exception):
@@ -100,6 +105,9 @@ class Job(Generic[T]):
         """Other threads read it, so it is replaced and never changed."""
         self._inputs: list[JobStatus[Any]] = []
         self._result: bytes | None = None
+        self._repairs: bytes | None = None
+        self._is_reported = False
+        """Whether the error that ends the job is logged as such."""
         self.id = text(reply["id"])
         """The ID of the stream entry. It is the same for all attempts."""
         self.record_id = text(reply["job"]) if "job" in reply else None
@@ -163,7 +171,7 @@ class Job(Generic[T]):
         target = self._prepare(queue, "submit")
         with producer_span("create", target.name):
             submission = queue._submission(data, options)
-            self._attach(submission.command)
+            self._attach(target.with_group(submission, may_fail=False).command)
         return JobHandle(target, submission.id)
 
     def progress(self, value: object) -> None:
@@ -178,16 +186,19 @@ class Job(Generic[T]):
         if self.record_id and not self._is_over:
             self._notes = {**self._notes, name: value}
 
-    def _keep_result(self, value: object, encode: Callable[[object], bytes]) -> None:
+    def _keep_result(self, value: object, encode: Callable[[object], tuple[bytes, bytes | None]]) -> None:
         if self.record_id is None:
             return
         try:
-            result = encode(value)
+            result, repairs = encode(value)
         except (TypeError, ValueError, RecursionError) as error:
             raise Fatal(f"the result cannot be stored as JSON; return other data: {error}") from None
         if len(result) > RESULT_BYTES_MAX:
             raise Fatal("a job's result is limited to 1 MiB; store it elsewhere and return a reference to it")
-        self._result = None if result == b"null" else result
+        if repairs and len(result) + len(repairs) > RESULT_BYTES_MAX - NOTES_MARGIN:
+            log.warning("the result of %r is too large to keep its unset fields and classes; return a reference", self)
+            repairs = None
+        self._result, self._repairs = None if result == b"null" else result, repairs
 
     def _prepare(self, queue: Destination[U], method: str) -> Stream:
         target = queue._stream

@@ -1,4 +1,4 @@
-"""Encodes a job's data, and warns about the values that a handler will not get back as they were."""
+"""Encodes a job's data or result, and warns about the values that their reader will not get back as they were."""
 
 import json
 from collections import defaultdict
@@ -13,9 +13,9 @@ WARNINGS_PER_KIND_MAX = 20
 warned: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
 
 
-def encode_data(queue: str, data: object) -> bytes:
+def encode_data(queue: str, data: object, root: str = "data") -> bytes:
     document = encode_json(data)
-    for path, change in changes(data):
+    for path, change in changes(data, root) if isinstance(data, CONTAINERS) else ():
         if (queue, path) not in warned[change] and len(warned[change]) < WARNINGS_PER_KIND_MAX:
             warned[change].add((queue, path))
             log.warning("%s: %s %s", queue, path, change)
@@ -27,9 +27,9 @@ def encode_json(value: object) -> bytes:
     return document.encode(errors="backslashreplace")
 
 
-def changes(data: object) -> Iterator[tuple[str, str]]:
+def changes(data: object, root: str = "data") -> Iterator[tuple[str, str]]:
     """Yields the path and a description of each change. `[*]` stands for any index, or any key that is no string."""
-    unvisited = [("data", data)]
+    unvisited = [(root, data)]
     while unvisited:
         path, value = unvisited.pop()
         if isinstance(value, dict):

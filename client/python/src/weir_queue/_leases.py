@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from ._attempt import CANCELLED, Attempt, Result
 from ._connection import SOCKET_SECONDS, as_map, log
-from ._executor import Executor
+from ._executor import KILL_SECONDS, Executor
 from ._group import Group, accepted
 from ._held import TICK_SECONDS, HeldJobs
 
@@ -25,6 +25,10 @@ class Leases:
 
     def _cancel(self, members: Sequence[Attempt], result: Result, seconds: float) -> None:
         # All need their result before the handler can notice, because its early return would finish the others.
+        if self.executor.can_kill and seconds:
+            seconds = max(seconds, KILL_SECONDS + 1)
+        for each in members:
+            each.was_cut_short |= not each.result
         cancelled = [each for each in members if self.held.finish(each, result, time.monotonic() + seconds)]
         for attempt in cancelled:
             if result == CANCELLED:

@@ -1,6 +1,6 @@
 """The queues' methods that inspect and change jobs. The rules are in manage.lua."""
 
-from typing import Any, Generic, get_args
+from typing import Any, Generic, Literal, TypeAlias, get_args
 
 from ._context import current
 from ._entry import DEFAULT_GROUP, T
@@ -11,6 +11,7 @@ from ._threads import in_thread
 from ._units import integer, label
 
 LIMIT_MAX = 10_000
+IdleState: TypeAlias = Literal["waiting", "retrying", "scheduled", "dead"]
 
 
 class Management(Generic[T]):
@@ -23,6 +24,10 @@ class Management(Generic[T]):
     def resume(self, *, group: str = DEFAULT_GROUP, key: str | int | None = None) -> None:
         """Ends the pause of a group, or of one key."""
         set_pause(self._stream, "resume", group, key)
+
+    def is_paused(self, *, group: str = DEFAULT_GROUP, key: str | int | None = None) -> bool:
+        """Returns whether the group is paused. With `key`, a pause of that key counts too."""
+        return read_pause(self._stream, group, key)
 
     def jobs(
         self, state: JobState, *, group: str | None = None, limit: int = 100, after: str | None = None
@@ -48,6 +53,14 @@ class Management(Generic[T]):
         """
         return change_job(self._stream, "remove", id, group, consent(force))
 
+    def retry_all(self, state: Literal["dead", "retrying"], *, group: str | None = None, force: bool = False) -> int:
+        """Retries each job that `jobs` lists now, and returns their number. It raises `ServerError` if it had to leave any."""
+        return change_all(self._stream, "retry", state, group, force)
+
+    def remove_all(self, state: IdleState, *, group: str | None = None, force: bool = False) -> int:
+        """Like `retry_all`, but removes the jobs. Schedules stay."""
+        return change_all(self._stream, "remove", state, group, force)
+
     def schedules(self) -> list[Schedule[T]]:
         """Lists the recurring jobs by id, whichever program declared them."""
         return self._stream.schedules.all()
@@ -64,6 +77,10 @@ class AsyncManagement(Generic[T]):
         """See `Queue.resume`."""
         await in_thread(set_pause, self._stream, "resume", group, key)
 
+    async def is_paused(self, *, group: str = DEFAULT_GROUP, key: str | int | None = None) -> bool:
+        """See `Queue.is_paused`."""
+        return await in_thread(read_pause, self._stream, group, key)
+
     async def jobs(
         self, state: JobState, *, group: str | None = None, limit: int = 100, after: str | None = None
     ) -> list[JobInfo[T]]:
@@ -77,6 +94,16 @@ class AsyncManagement(Generic[T]):
     async def remove(self, id: str | int | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
         """See `Queue.remove`."""
         return await in_thread(change_job, self._stream, "remove", id, group, consent(force))
+
+    async def retry_all(
+        self, state: Literal["dead", "retrying"], *, group: str | None = None, force: bool = False
+    ) -> int:
+        """See `Queue.retry_all`."""
+        return await in_thread(change_all, self._stream, "retry", state, group, force)
+
+    async def remove_all(self, state: IdleState, *, group: str | None = None, force: bool = False) -> int:
+        """See `Queue.remove_all`."""
+        return await in_thread(change_all, self._stream, "remove", state, group, force)
 
     async def schedules(self) -> list[Schedule[T]]:
         """See `Queue.schedules`."""
@@ -92,6 +119,21 @@ def set_pause(stream: Stream, operation: str, group: str, key: str | int | None)
     while stream.change(MANAGE, operation, "", *arguments)[0] == b"prepare":
         stream.is_prepared = False
         stream.prepare()
+
+
+def read_pause(stream: Stream, group: str, key: str | int | None) -> bool:
+    return bool(stream.read("is_paused", "", group_name(group), *([] if key is None else [label("key", key)]))[0])
+
+
+def change_all(stream: Stream, operation: str, state: str, group: str | None, force: bool) -> int:
+    if state not in (states := ("dead", "retrying") if operation == "retry" else get_args(IdleState)):
+        raise ValueError(f"{operation}_all takes one of the states {', '.join(states)}; got {state!r}")
+    script, cursor = MANAGE_WITH_REPLAY if operation == "retry" else MANAGE, b""
+    arguments = operation, state, group_name(group), int(group is None), int(force is True)
+    while True:
+        count, cursor = stream.change(script, "change_all", cursor, *arguments)
+        if not cursor:
+            return int(count)
 
 
 def list_jobs(stream: Stream, state: JobState, group: str | None, limit: int, after: str | None) -> list[JobInfo[Any]]:

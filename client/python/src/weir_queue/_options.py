@@ -2,18 +2,19 @@
 
 import inspect
 import math
+import sys
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Literal, TypedDict
 
 from ._connection import log
+from ._default_group import has_name
 from ._entry import DEFAULT_GROUP
 from ._hooks import Hooks
 from ._job import Job
-from ._json import encode_json
+from ._json import encode_data
 from ._stream import Stream
-from ._units import Duration, check_names, flag, integer, label, milliseconds, rate, size
+from ._units import COUNT_MAX, Duration, check_names, flag, integer, label, milliseconds, rate, size
 
-COUNT_MAX = 1_000_000
 PROCESSES_MAX = 256
 
 
@@ -29,7 +30,9 @@ class WorkerOptions(TypedDict, total=False):
     timeout: Duration | None
     """Fails an attempt that takes longer. By default there is no limit."""
     processes: int | None
-    """Runs handlers in this many child processes, one job in each. A timeout then kills the handler."""
+    """Runs handlers in this many child processes, one job in each. A timeout then interrupts or kills the handler."""
+    start_method: Literal["fork", "spawn"]
+    """With "spawn", each child imports the program again, which macOS needs. The default is "fork"."""
     max_jobs_per_child: int | None
     """Replaces a child process after this many jobs."""
     max_memory_per_child: str | None
@@ -63,6 +66,7 @@ class Handler:
 
     timeout: float | None = None
     attempts: int | None = None
+    reports_deaths = False
 
     def __init__(self, function: Callable[..., object]) -> None:
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
@@ -75,8 +79,12 @@ class Handler:
     def check(self, definition: "Definition") -> None:
         """Raises an error if the handler cannot work with these options or middleware."""
 
-    def unknown_arguments(self, job: Job[Any]) -> list[str]:
-        return []
+    def lacks(self, job: Job[Any]) -> str | None:
+        """Names what only another release of the program has, if the job needs that."""
+        return None
+
+    def report_death(self, job: Job[Any], error: str) -> None:
+        """The job has died of a timeout or a crash, so its handler could not tell anyone."""
 
     def decode(self, job: Job[Any]) -> None:
         job._decode()
@@ -85,7 +93,7 @@ class Handler:
         return self.function(job)
 
     def keep_result(self, job: Job[Any], value: object) -> None:
-        job._keep_result(value, encode_json)
+        job._keep_result(value, lambda value: (encode_data(job._stream.name, value, "result"), None))
 
 
 class Definition:
@@ -109,6 +117,9 @@ class Definition:
         self.manages_django = options.get("django", True)
         processes = options.get("processes")
         self.processes = 0 if processes is None else integer("processes", processes, PROCESSES_MAX)
+        self.start_method = options.get("start_method")
+        if self.start_method not in (None, "fork", "spawn"):
+            raise ValueError(f'start_method must be "fork" or "spawn"; got {self.start_method!r}')
         jobs, memory = options.get("max_jobs_per_child"), options.get("max_memory_per_child")
         self.child_jobs_max = math.inf if jobs is None else integer("max_jobs_per_child", jobs, COUNT_MAX)
         self.child_bytes_max = math.inf if memory is None else size("max_memory_per_child", memory)
@@ -132,7 +143,7 @@ class Definition:
                 )
                 log.warning(message, self.title, name)
                 self.takes_ahead = self.has_runs = False
-            if not self._has_name(name):
+            if not has_name(self.names, name):
                 raise ValueError(f"{self.title}: the task {name!r} would get no jobs; add it to names")
             if (task.attempts or 0) > (most := int(self.policy.get("maxdeliver", [str(COUNT_MAX)])[0])):
                 raise ValueError(
@@ -141,6 +152,10 @@ class Definition:
         if self.processes and self.concurrency not in (1, self.processes):
             log.warning(
                 "%s: concurrency has no effect with processes, because each child runs one job at a time", self.title
+            )
+        if self.processes and not self.start_method and sys.platform == "darwin":
+            log.warning(
+                '%s: forked children can crash on macOS; set start_method="spawn" or --start-method', self.title
             )
         if not self.processes and min(self.child_jobs_max, self.child_bytes_max) < math.inf:
             log.warning("%s: the limits per child have no effect without processes or --processes", self.title)
@@ -151,8 +166,12 @@ class Definition:
                 log.warning(message, self.title, name, policy["maxdeliver"])
         return policy
 
+    @property
+    def handlers(self) -> list[Handler]:
+        return [self.handler] if self.handler else list(self.tasks.values())
+
     def handler_of(self, job: Job[Any]) -> Handler | None:
-        return (self.handler or self.tasks.get(job.name or "")) if self._has_name(job.name) else None
+        return (self.handler or self.tasks.get(job.name or "")) if has_name(self.names, job.name) else None
 
     def known_tasks(self) -> Collection[str] | None:
         """The names for which `handler_of` finds a handler, unless there is no end to them."""
@@ -160,10 +179,9 @@ class Definition:
             return self.tasks
         return self.names if self.names and not any(name.endswith("*") for name in self.names) else None
 
-    def _has_name(self, name: str | None) -> bool:
-        if not self.names or name is None:
-            return not self.names
-        return any(name.startswith(each[:-1]) if each.endswith("*") else name == each for each in self.names)
+
+defined: list[Definition] = []
+"""The workers of all open queues."""
 
 
 def timeout_seconds(timeout: Duration | None) -> float:

@@ -1,6 +1,7 @@
 """The public queue classes."""
 
 import asyncio
+import functools
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
@@ -22,7 +23,7 @@ from ._handle import AsyncJobHandle, JobHandle
 from ._hooks import Hook, Hooks, Middleware, checked_hook
 from ._job import Destination, Job
 from ._management import AsyncManagement, Management
-from ._options import Definition, Handler, WorkerOptions
+from ._options import Definition, Handler, WorkerOptions, defined
 from ._runner import Runner, RunOptions
 from ._signals import pass_on_signal
 from ._stream import Counts, Stream
@@ -30,6 +31,7 @@ from ._submission import Submission
 from ._tasks import AsyncTask, P, Task, TaskHandler, TaskOptions
 from ._threads import in_thread
 from ._tracing import producer_span
+from ._transactions import OnCommit
 from ._units import Duration, label
 from ._worker import Summary
 
@@ -37,9 +39,6 @@ R = TypeVar("R")
 H = TypeVar("H", bound=Hook)
 M = TypeVar("M", bound=Middleware)
 D = TypeVar("D", bound=Callable[[DeadJob[Any]], object])
-
-defined: list[Definition] = []
-"""The workers of all open queues."""
 
 
 class Decorator(Protocol[T]):
@@ -58,6 +57,9 @@ class BaseQueue(Destination[T]):
         self._url, self._timeout = url, timeout
         self._hooks = Hooks()
         self._task_options: WorkerOptions = {}
+        self._general_callback: tuple[Callable[[DeadJob[Any]], object], WorkerOptions] | None = None
+        self._implied: list[Definition] = []
+        """The workers that run that callback for other groups than the default."""
         self.name = self._stream.name
 
     @overload
@@ -138,12 +140,15 @@ class BaseQueue(Destination[T]):
     def on_dead_job(self, function: Any = None, /, **options: Unpack[WorkerOptions]) -> Any:
         """Calls a function at least once for each dead job of `group`, whatever it died of. The job can still be replayed.
 
+        Without `group`, that is "workers", and the groups of this object's workers unless one of them has that name.
         The other options apply to the callback, which is retried like a handler.
         """
         if function is None:
             return lambda function: self.on_dead_job(function, **options)
-        letters = Stream(self._url, self._stream.dead_letters, self._timeout)
-        self._define(callback_definition(self.name, letters, self._hooks, function, options))
+        self._define(self._callback(function, options))
+        if "group" not in options:
+            self._general_callback = function, options
+        self._update_groups()
         return function
 
     def stop(self) -> None:
@@ -157,16 +162,38 @@ class BaseQueue(Destination[T]):
         while self._definitions:
             defined.remove(definition := self._definitions.pop())
             definition.stream.connection.close()
+        self._general_callback, self._implied, self._stream.default_group.declared = None, [], {}
         self._stream.connection.close()
 
     def _define(self, definition: Definition, replaced: Definition | None = None) -> Definition:
-        if any(other.title == definition.title and other is not replaced for other in self._definitions):
+        others = [each for each in self._definitions if each is not replaced and each not in self._implied]
+        if any(other.title == definition.title for other in others):
             raise ValueError(f"{definition.title} already has a handler; give this one its own group")
         for definitions in (self._definitions, defined):
             if replaced:
                 definitions.remove(replaced)
             definitions.append(definition)
+        self._update_groups()
         return definition
+
+    def _callback(self, function: Callable[[DeadJob[Any]], object], options: WorkerOptions) -> Definition:
+        letters = Stream(self._url, self._stream.dead_letters, self._timeout)
+        return callback_definition(self._stream, letters, self._hooks, function, options)
+
+    def _update_groups(self) -> None:
+        """Makes submissions and the callback for dead jobs follow the workers' groups, in any order of definition."""
+        groups = {each.group: each.names for each in self._definitions if not each.is_callback}
+        self._stream.default_group.declared = groups
+        while self._implied:
+            defined.remove(definition := self._implied.pop())
+            self._definitions.remove(definition)
+        if self._general_callback and DEFAULT_GROUP not in groups:
+            function, options = self._general_callback
+            callbacks = [self._callback(function, options | {"group": group}) for group in groups]
+            titles = {each.title for each in self._definitions}
+            self._implied = [each for each in callbacks if each.title not in titles]
+            self._definitions += self._implied
+            defined.extend(self._implied)
 
     def _task_definition(self) -> Definition | None:
         return next((each for each in self._definitions if each.tasks), None)
@@ -194,6 +221,15 @@ class BaseQueue(Destination[T]):
 class Queue(BaseQueue[T], Management[T]):
     """A queue of jobs with JSON data of type `T`. Threads and forked processes can share it."""
 
+    def __init__(self, url: str, name: str, *, timeout: Duration = "30s", on_commit: bool | None = None) -> None:
+        """Connects on first use. While no node is available, a request is retried for `timeout`.
+
+        With `on_commit`, jobs that are added inside a transaction of Django are sent when that commits. `add` then
+        returns the job's `id` option or a generated one, and `merged` is always false.
+        """
+        super().__init__(url, name, timeout=timeout)
+        self._on_commit = OnCommit(self.name, on_commit)
+
     @overload
     def task(self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> Task[P, R]: ...
     @overload
@@ -212,12 +248,18 @@ class Queue(BaseQueue[T], Management[T]):
         """Submits jobs in order, in transactions of up to 1,000. If one job is invalid, none is submitted."""
         with producer_span("send", self.name) as ids:
             submissions = self._submissions(jobs)
-            ids += _records.submit(self._stream, submissions)
+            send = functools.partial(_records.submit, self._stream, submissions)
+            ids += [each.id for each in submissions] if self._on_commit.defers(send) else send()
         return [JobHandle(self._stream, id, id != each.id) for id, each in zip(ids, submissions, strict=True)]
 
     def job(self, id: str | int) -> JobHandle[Any]:
         """Returns the handle of a submitted job, without asking the server whether it exists."""
         return JobHandle(self._stream, label("id", id))
+
+    def find(self, *, unique: str | int | None = None, debounce: str | int | None = None) -> JobHandle[Any] | None:
+        """Returns the handle of the newest unfinished job that was submitted with this name, or None."""
+        found = _records.find(self._stream, unique, debounce)
+        return None if found is None else JobHandle(self._stream, found)
 
     def add(self, data: T, **options: Unpack[JobOptions]) -> str:
         """Adds a job exactly once, and returns when it is durable.
@@ -229,7 +271,8 @@ class Queue(BaseQueue[T], Management[T]):
     def add_many(self, jobs: Iterable[NewJob[T]]) -> list[str]:
         """Adds jobs in order, in transactions of up to 1,000. If one job is invalid, none is added."""
         with producer_span("send", self.name) as ids:
-            ids += self._stream.add(self._encode(jobs))
+            send = functools.partial(self._stream.add, additions := self._encode(jobs))
+            ids += [each.id for each in additions] if self._on_commit.defers(send) else send()
         return ids
 
     def cancel(self, id: str | int) -> bool:
@@ -286,6 +329,13 @@ class AsyncQueue(BaseQueue[T], AsyncManagement[T]):
     def job(self, id: str | int) -> AsyncJobHandle[Any]:
         """See `Queue.job`."""
         return AsyncJobHandle(self._stream, label("id", id))
+
+    async def find(
+        self, *, unique: str | int | None = None, debounce: str | int | None = None
+    ) -> AsyncJobHandle[Any] | None:
+        """See `Queue.find`."""
+        found = await in_thread(_records.find, self._stream, unique, debounce)
+        return None if found is None else AsyncJobHandle(self._stream, found)
 
     async def add(self, data: T, **options: Unpack[JobOptions]) -> str:
         """See `Queue.add`. Cancelling the call does not withdraw the job."""

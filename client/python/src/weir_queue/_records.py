@@ -11,6 +11,7 @@ from ._errors import QueueError, ServerError
 from ._status import RecordState
 from ._stream import Stream, batches
 from ._submission import Submission
+from ._units import label
 
 Record: TypeAlias = dict[str, Any]
 """One map of XJOB's reply."""
@@ -20,6 +21,7 @@ PAGE_IDS_MAX = 1000
 PAGE_IDS_WITH_NOTES_MAX = 50
 PRIMARY_TRUST_SECONDS = 1
 NO_RECORDS = "ERR job records need Weir 0.1.4 on all nodes, and `weir upgrade finalize`; until then, use add"
+NO_NAMES = "ERR finding a job by its name needs Weir 0.1.5 on all nodes, and `weir upgrade finalize`"
 
 
 def submit(stream: Stream, submissions: Sequence[Submission]) -> list[str]:
@@ -30,7 +32,7 @@ def submit(stream: Stream, submissions: Sequence[Submission]) -> list[str]:
     try:
         for batch in batches(submissions):
             stream.prepare()
-            ids += [text(job_id) for job_id, _ in call(stream, *(each.command for each in batch))]
+            ids += [text(job_id) for job_id, _ in call(stream, *(stream.with_group(each).command for each in batch))]
     except QueueError as error:
         if ids:
             error.add_note(f"The first {len(ids)} jobs were submitted.")
@@ -71,6 +73,19 @@ def read_on_primary(stream: Stream, xjob: Command) -> list[Any]:
 
 def read_one(stream: Stream, job_id: str | bytes, *parts: str) -> Record | None:
     return next(read(stream, [job_id], *parts))
+
+
+def find(stream: Stream, unique: str | int | None, debounce: str | int | None) -> str | None:
+    """Returns the id of the newest unfinished job with that name."""
+    given = {option: name for option, name in [("unique", unique), ("debounce", debounce)] if name is not None}
+    if len(given) != 1:
+        raise TypeError('give either unique or debounce, as in find(unique="sync:acme")')
+    [(option, name)] = given.items()
+    try:
+        [record] = read_on_primary(stream, ["XJOB", stream.name, option.upper(), 1, label(option, name)])
+    except ServerError as error:
+        raise (ServerError(NO_NAMES) if str(error).startswith("ERR syntax error") else error) from None
+    return text(as_map(record)["id"]) if record else None
 
 
 def read_inputs(stream: Stream, job_id: str | bytes) -> list[bytes]:

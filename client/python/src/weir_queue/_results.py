@@ -5,13 +5,15 @@ import operator
 import re
 import time
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
-from ._attempt import CANCELLED, DONE, RETURNED, Attempt, Result
+from ._attempt import CANCELLED, DONE, RETURNED, Attempt, Result, log_death
 from ._connection import as_map, checked, log
 from ._errors import ServerError
 from ._group import Group, is_removal
 from ._held import TICK_SECONDS, HeldJobs
+from ._job import Job
 from ._records import explained
 from ._settlements import Settlement, Settlements
 
@@ -25,7 +27,10 @@ OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "retu
 
 
 class Results:
-    def __init__(self, group: Group, held: HeldJobs, shares_commits: bool) -> None:
+    def __init__(
+        self, group: Group, held: HeldJobs, shares_commits: bool, on_death: Callable[[Job[Any], str], None]
+    ) -> None:
+        self.on_death = on_death
         self.group, self.held, self.shares_commits = group, held, shares_commits
         self.outcomes: Counter[str] = Counter()
         self.warn_full_at = 0.0
@@ -130,11 +135,17 @@ class Results:
                 attempt.result = CANCELLED
                 verdicts[attempt] = is_accepted = True
             elif is_accepted and attempt in alarming:
-                log.error("%s: giving up on %r; `weir dlq list` shows dead jobs", self.group.title, attempt.job)
+                self._give_up(attempt)
             elif not is_accepted and not attempt.job._is_cancelled():
                 log.warning("%s: the result of %r came too late, and was discarded", self.group.title, attempt.job)
             self.outcomes[OUTCOMES[concluded(attempt).action] if is_accepted else "lost"] += 1
         self.held.release(verdicts)
+
+    def _give_up(self, attempt: Attempt) -> None:
+        if attempt.was_cut_short or not attempt.job._is_reported:
+            log_death(self.group.title, attempt.job)
+        if attempt.was_cut_short:
+            self.on_death(attempt.job, concluded(attempt).error or "")
 
     def _is_fatal(self, attempt: Attempt) -> bool:
         action = concluded(attempt).action

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, TypedDict
 
+from . import _spawn
 from ._child import serve_parent
 from ._connection import SOCKET_SECONDS, log
 from ._draining import Drain
@@ -43,6 +44,8 @@ class RunOptions(TypedDict, total=False):
 class Runner:
     def __init__(self, definitions: Sequence[Definition], options: RunOptions) -> None:
         check_names(options, RunOptions.__annotations__)
+        if _spawn.is_loading:
+            raise RuntimeError('a spawned child imports the program; call run under `if __name__ == "__main__":`')
         if not definitions:
             raise ValueError("there is no worker to run; define one with @queue.worker() or @queue.task()")
         self.definitions, self.options = list(definitions), options
@@ -80,11 +83,7 @@ class Runner:
             # A signal interrupts the start, which could hang, but not the hooks at the end.
             outermost = stack.enter_context(contextlib.ExitStack())
             # Children must inherit neither the workers' threads nor the resources that the hooks open.
-            forks = {
-                each: stack.enter_context(ForkServer(functools.partial(serve_parent, each, self.definitions)))
-                for each in self.definitions
-                if each.processes
-            }
+            forks = {each: stack.enter_context(self._fork_server(each)) for each in self.definitions if each.processes}
             for hooks in dict.fromkeys(each.hooks for each in self.definitions if not each.processes):
                 await stack.enter_async_context(hooks.started())
             if has_signals:
@@ -98,6 +97,11 @@ class Runner:
             if worker.failure:
                 raise worker.failure
         return Summary(**sum((worker.results.outcomes for worker in self.workers), Counter[str]()))
+
+    def _fork_server(self, definition: Definition) -> ForkServer:
+        if definition.start_method == "spawn":
+            return ForkServer(functools.partial(_spawn.replace_process, _spawn.plan_of(definition)))
+        return ForkServer(functools.partial(serve_parent, definition, self.definitions))
 
     def exit_seconds(self, has_failed: bool) -> float | None:
         """How long the process should wait for the program's threads after the run. None means until they end."""

@@ -8,13 +8,18 @@ from datetime import UTC, datetime
 from typing import Any, Generic, Literal, TypeAlias, cast, get_args
 
 from ._connection import as_map, text
-from ._entry import T
+from ._entry import REPAIRS, T
 
 EndState: TypeAlias = Literal["done", "dead", "cancelled", "expired", "dropped"]
 RecordState: TypeAlias = Literal[
     "scheduled", "blocked", "waiting", "running", "retrying", "exhausted", "cancelling", EndState
 ]
-Loader: TypeAlias = Callable[[bytes], Any]
+Loader: TypeAlias = Callable[[bytes, bytes | None], Any]
+"""Takes a result and its repairs."""
+
+
+def load_json(document: bytes, _repairs: bytes | None) -> Any:
+    return json.loads(document)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,7 +42,7 @@ class JobStatus(Generic[T]):
     shrunk: bool = False
     """Whether the server has discarded the result, progress and error to save memory."""
     _notes: Mapping[str, bytes] = field(default_factory=dict, repr=False, hash=False)
-    _load: Loader = field(default=json.loads, repr=False, compare=False)
+    _load: Loader = field(default=load_json, repr=False, compare=False)
 
     @property
     def has_ended(self) -> bool:
@@ -46,7 +51,7 @@ class JobStatus(Generic[T]):
     @property
     def progress(self) -> Any:
         """The last value of `job.progress`, or None."""
-        return self._decode("progress", json.loads)
+        return self._decode("progress", load_json)
 
     @functools.cached_property
     def result(self) -> T | None:
@@ -62,7 +67,7 @@ class JobStatus(Generic[T]):
 
     def _decode(self, note: str, load: Loader) -> Any:
         try:
-            return load(self._notes.get(note, b"null"))
+            return load(self._notes.get(note, b"null"), self._notes.get(REPAIRS))
         except ValueError as error:
             raise ValueError(f"the {note} of job {self.id} is not JSON of the expected type: {error}") from None
 
@@ -83,7 +88,7 @@ class JobNotFound(LookupError):
     """The queue has no record of the job, or no longer keeps its result."""
 
 
-def decode_status(record: Mapping[str, Any], load: Loader = json.loads) -> JobStatus[Any]:
+def decode_status(record: Mapping[str, Any], load: Loader = load_json) -> JobStatus[Any]:
     def time_of(name: str) -> datetime | None:
         return None if record[name] is None else datetime.fromtimestamp(record[name] / 1000, UTC)
 

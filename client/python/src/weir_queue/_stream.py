@@ -3,12 +3,13 @@
 import json
 import re
 import secrets
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from ._connection import Argument, Command, Connection, as_map, log, text
-from ._entry import BYTES_MAX, Addition, size_of
+from ._default_group import DefaultGroup
+from ._entry import BYTES_MAX, DEFAULT_GROUP, Addition, size_of
 from ._errors import QueueError, ServerError
 from ._schedules import Schedules
 from ._scripts import CANCEL, MANAGE, SETUP, SETUP_WHEN_FULL, once
@@ -46,6 +47,7 @@ class Stream:
         self.seconds = milliseconds("timeout", timeout, least=1) / 1000
         self.is_prepared = False
         self.groups: dict[str, Mapping[str, list[str]]] = {}
+        self.default_group = DefaultGroup(self.name)
         self.address = url, self.name
         self.primary_check = -1, 0.0
         """The connection's turn and the time when records were last known to come from the primary."""
@@ -60,7 +62,25 @@ class Stream:
 
     def prepare(self) -> None:
         if not self.is_prepared:
-            self._set_up(SETUP, self.name)
+            self.read_groups()
+
+    def read_groups(self) -> Collection[str]:
+        """This also prepares the stream."""
+        filters = self._set_up(SETUP, self.name)
+        self.default_group.learn({group: list(map(text, patterns)) for group, patterns in filters.items()})
+        return filters
+
+    def with_group(self, submission: Submission, may_fail: bool = True) -> Submission:
+        if submission.has_group:
+            return submission
+        if self.default_group.is_outdated():
+            try:
+                self.read_groups()
+            except QueueError:
+                if may_fail:
+                    raise
+        group = self.default_group.of(submission.name)
+        return submission if group == DEFAULT_GROUP else submission.in_group(group)
 
     def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> dict[str, Any]:
         """Creates or updates a group, and returns the policy that is in force."""
@@ -106,7 +126,7 @@ class Stream:
             self.prepare()
             replies = self.call(*(addition.command for addition in batch))
             if None not in replies:
-                return [addition.timer_id or text(reply) for addition, reply in zip(batch, replies, strict=True)]
+                return [each.id if each.is_delayed else text(reply) for each, reply in zip(batch, replies, strict=True)]
             # The stream was deleted, along with its settings.
             self.is_prepared = False
 

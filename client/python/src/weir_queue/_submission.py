@@ -7,7 +7,7 @@ from typing import NamedTuple
 from ._connection import Argument, Command
 from ._entry import DEFAULT_GROUP, JobReference, SubmitOptions, encode_fields
 from ._tracing import current_context
-from ._units import DURATION_MS_MAX, check_names, label, milliseconds
+from ._units import DURATION_MS_MAX, check_names, due_time, label, milliseconds
 
 INPUTS_MAX = 10_000
 MAX_DELAY_FACTOR = 10
@@ -20,6 +20,12 @@ class Submission(NamedTuple):
     command: Command
     id: str
     inputs: list[str]
+    name: str | None
+    has_group: bool
+    """Whether its group was given. Otherwise the command has the default."""
+
+    def in_group(self, group: str) -> "Submission":
+        return self._replace(command=[*self.command[:2], group, *self.command[3:]], has_group=True)
 
 
 def encode_submission(stream: str, data: object, options: SubmitOptions, extra: Command = ()) -> Submission:
@@ -37,7 +43,7 @@ def encode_submission(stream: str, data: object, options: SubmitOptions, extra: 
         inputs = input_ids(stream, after)
         command += ["AFTER", len(inputs), *inputs]
     if (name := options.get("name")) is not None:
-        command += ["NOTE", "name", label("name", name)]
+        command += ["NOTE", "name", name := label("name", name)]
     fields = encode_fields(stream, data, options) + [word for pair in current_context().items() for word in pair]
     if inputs and options.get("priority") is None:
         fields += ["priority", FAN_IN_PRIORITY]
@@ -45,7 +51,7 @@ def encode_submission(stream: str, data: object, options: SubmitOptions, extra: 
         fields += ["after", len(inputs)]
     if options.get("allow_failures"):
         fields += [ALLOW_FAILURES, 1]
-    return Submission([*command, "FIELDS", len(fields) // 2, *fields], job_id, inputs)
+    return Submission([*command, "FIELDS", len(fields) // 2, *fields], job_id, inputs, name, group is not None)
 
 
 def check_combination(options: SubmitOptions) -> None:
@@ -63,8 +69,8 @@ def encode_times(options: SubmitOptions) -> Command:
     words: list[Argument] = []
     wait_ms = 0
     if (delay := options.get("delay")) is not None:
-        wait_ms = milliseconds("delay", delay)
-        words += ["IN", wait_ms]
+        due, wait_ms = due_time(delay)
+        words += due
     if (debounce := options.get("debounce")) is not None:
         wait_ms_max = min(max(MAX_DELAY_FACTOR * wait_ms, 1), DURATION_MS_MAX)
         if (max_delay := options.get("max_delay")) is not None:

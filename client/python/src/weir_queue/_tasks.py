@@ -5,13 +5,12 @@ import functools
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, ParamSpec, Self, TypedDict, TypeVar, Unpack, cast, overload
 
-from ._arguments import Arguments
-from ._entry import NewJob, ScheduleOptions, SubmitOptions
+from ._arguments import Arguments, Returns
+from ._entry import REPAIRS, NewJob, ScheduleOptions, SubmitOptions
 from ._handle import AsyncJobHandle, BaseHandle, JobHandle
 from ._job import Fatal, Job
-from ._options import COUNT_MAX, Handler, timeout_seconds
-from ._returns import Returns
-from ._units import Duration, check_names, integer, label
+from ._options import Handler, timeout_seconds
+from ._units import COUNT_MAX, Duration, check_names, integer, label
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -38,7 +37,7 @@ class TaskHandler(Handler):
         self.name = label("name", options.get("name", getattr(function, "__name__", "<lambda>")))
         if self.name == "<lambda>":
             raise TypeError('this function has no name, so give the task one, as in task(function, name="resize")')
-        self.arguments, self.returns = Arguments(self.name, function), Returns(function)
+        self.arguments, self.returns = Arguments(self.name, function), Returns(self.name, function)
         if "timeout" in options:
             self.timeout = timeout_seconds(options["timeout"])
         if "attempts" in options:
@@ -46,17 +45,18 @@ class TaskHandler(Handler):
 
     def prepare(self) -> None:
         # An unusable annotation stops the worker at its start, instead of failing each job.
-        _ = self.arguments.adapters
+        _ = self.arguments.codecs
 
-    def unknown_arguments(self, job: Job[Any]) -> list[str]:
+    def lacks(self, job: Job[Any]) -> str | None:
         try:
             job._decode()
         except (Fatal, RecursionError):
-            return []  # The attempt fails with this error.
-        return self.arguments.unknown(job.data)
+            return None  # The attempt fails with this error.
+        unknown = self.arguments.unknown(job.data)
+        return f"{job.name} with the argument {unknown[0]!r:.100}" if unknown else None
 
     def call(self, job: Job[Any]) -> object:
-        return self.function(**self.arguments.decode(job.data))
+        return self.function(**self.arguments.decode(job.data, job.fields.get(REPAIRS)))
 
     def keep_result(self, job: Job[Any], value: object) -> None:
         job._keep_result(value, self.returns.dump)

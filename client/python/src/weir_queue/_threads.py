@@ -51,13 +51,13 @@ class Threads:
             with self.lock:
                 self.idle += 1
             on_end(failure)
+            del failure  # Its traceback holds this frame.
 
         with self.lock:
             if self.idle:
                 self.idle -= 1
             else:
-                self.started += 1
-                threading.Thread(target=self._serve, name=f"{self.name} {self.started}", daemon=True).start()
+                self._start_thread()
         self.inbox.put(work)
 
     def call(self, function: Callable[[*Arguments], R], *arguments: *Arguments) -> asyncio.Future[R]:
@@ -80,6 +80,10 @@ class Threads:
     def close(self) -> None:
         for _ in range(self.started):
             self.inbox.put(None)
+
+    def _start_thread(self) -> None:
+        self.started += 1
+        threading.Thread(target=self._serve, name=f"{self.name} {self.started}", daemon=True).start()
 
     def _serve(self) -> None:
         while work := self.inbox.get():

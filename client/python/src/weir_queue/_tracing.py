@@ -10,7 +10,7 @@ try:
 except ImportError:
     tracer = None
 
-JOB_FIELDS = frozenset(["data", "name", "key", "priority"])
+JOB_FIELDS = frozenset(["data", "name", "key", "priority", "repairs", "timeout-ms", "max-attempts"])
 
 
 def current_context() -> dict[str, str]:
@@ -48,7 +48,6 @@ class AttemptSpan:
 
     span: "trace.Span | None" = None
     inner: "context.Context | None" = None
-    exception: BaseException | None = None
 
     def start(self, queue: str, group: str, job_id: str, fields: Mapping[str, str]) -> None:
         if not tracer:
@@ -78,14 +77,16 @@ class AttemptSpan:
         if tracer:
             self.inner = propagate.extract(fields)
 
-    def end(self, error: str | None) -> None:
-        """The text of an error starts with its type and a colon."""
-        span, exception, self.span, self.exception = self.span, self.exception, None, None
-        if span is None:
-            return
-        if exception is not None:
+    def record(self, exception: BaseException) -> None:
+        if (span := self.span) is not None:
             with suppress(Exception):  # Its `__str__` is the program's code, and must not stop the worker.
                 span.record_exception(exception)
+
+    def end(self, error: str | None) -> None:
+        """The text of an error starts with its type and a colon."""
+        span, self.span = self.span, None
+        if span is None:
+            return
         if error:
             span.set_attribute("error.type", error.partition(":")[0])
             span.set_status(trace.StatusCode.ERROR, error.partition("\n")[0])

@@ -1,8 +1,10 @@
 """Parses and checks the values of options."""
 
+import math
 import re
+import time
 from collections.abc import Collection, Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TypeAlias
 
 Duration: TypeAlias = str | timedelta
@@ -12,6 +14,7 @@ UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d":
 UNITS_BYTES = {"kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30}
 DURATION_MS_MAX = 365 * UNITS_MS["d"]
 LABEL_BYTES_MAX = 1000
+COUNT_MAX = 1_000_000
 
 
 def milliseconds(option: str, value: Duration, least: int = 0) -> int:
@@ -24,6 +27,16 @@ def milliseconds(option: str, value: Duration, least: int = 0) -> int:
     if not least <= result <= DURATION_MS_MAX:
         raise ValueError(f"{option} must be from {least}ms to 365d; got {value!r}")
     return round(result)
+
+
+def due_time(delay: Duration | datetime) -> tuple[list[str | int], int]:
+    """Returns the option IN or AT, and the milliseconds from now."""
+    if not isinstance(delay, datetime):
+        return ["IN", (wait_ms := milliseconds("delay", delay))], wait_ms
+    if delay.utcoffset() is None:
+        raise ValueError(f"a datetime as delay needs a time zone, as in datetime.now(UTC); got {delay!r}")
+    at_ms = max(math.ceil(1000 * delay.timestamp()), 1)
+    return ["AT", at_ms], max(at_ms - int(1000 * time.time()), 0)
 
 
 def size(option: str, value: str) -> int:

@@ -3,6 +3,7 @@
 import contextlib
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,10 +18,12 @@ from ._executor import Executor, LocalExecutor
 from ._fork_server import ForkServer
 from ._group import Group
 from ._held import HeldJobs
+from ._hooks import STOP_SECONDS
 from ._interrupt import Interrupt
+from ._job import Job
 from ._leases import Leases
 from ._loop import Loop
-from ._options import Definition
+from ._options import Definition, Handler
 from ._progress import Progress
 from ._results import Results
 from ._taking import Taker
@@ -59,7 +62,8 @@ class Worker:
             self.taker: Taker = AheadTaker(definition, self.group, self.buffer, self.leases, self.executor)
         else:
             self.taker = Taker(definition, self.group, self.held, self.leases, self.executor)
-        self.results = Results(self.group, self.held, shares_commits=self.buffer is not None)
+        self.results = Results(self.group, self.held, self.buffer is not None, self._report_death)
+        self.reporter = ThreadPoolExecutor(1, "weir_deaths")
 
     def start(self, interrupt: Interrupt) -> None:
         self.taker.interrupt = interrupt
@@ -103,6 +107,21 @@ class Worker:
             with contextlib.suppress(QueueError):
                 self.group.send([["XGROUP", "DELCONSUMER", *self.group.words, self.group.consumer]])
         self.executor.close()
+        if self.definition.handler and self.definition.handler.reports_deaths:
+            wait([self.reporter.submit(int)], STOP_SECONDS)
+        self.reporter.shutdown(wait=False)
+
+    def _report_death(self, job: Job[Any], error: str) -> None:
+        """The program's code must not delay the results of other jobs."""
+
+        def report(handler: Handler) -> None:
+            try:
+                handler.report_death(job, error)
+            except Exception:  # noqa: BLE001
+                log.warning("%s: cannot report the end of %r", self.group.title, job, exc_info=True)
+
+        if (handler := self.definition.handler) and handler.reports_deaths and not self.held.closed.is_set():
+            self.reporter.submit(report, handler)
 
     def _make_buffer(self) -> Buffer | None:
         if isinstance(handler := self.definition.handler, BatchHandler):

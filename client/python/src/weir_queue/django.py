@@ -1,6 +1,6 @@
 """A backend for `django.tasks`, which is part of Django 6. `weir-queue --django SETTINGS` runs its workers.
 
-TASKS = {"default": {"BACKEND": "weir_queue.django.WeirBackend", "OPTIONS": {"url": "redis://127.0.0.1:7000/1"}}}
+TASKS = {"default": {"BACKEND": "weir_queue.django.WeirBackend", "OPTIONS": {"url": URL, "on_commit": True}}}
 """
 
 import bisect
@@ -20,17 +20,18 @@ from django.utils.json import normalize_json
 from . import _records
 from ._connection import Argument, text
 from ._django_results import decode_result, encode_call, find_task
-from ._django_worker import run_task
+from ._django_worker import CHECKED, TaskRunner, fits
 from ._entry import DEFAULT_GROUP, SubmitOptions
 from ._hooks import Hooks
 from ._json import encode_json
-from ._options import Definition, WorkerOptions
-from ._queue import Queue, defined
+from ._options import Definition, WorkerOptions, defined
+from ._queue import Queue
 from ._status import JobStatus, decode_status
 from ._stream import Stream
 from ._submission import encode_submission
 from ._tasks import P, R
 from ._tracing import producer_span
+from ._transactions import OnCommit
 from ._units import LABEL_BYTES_MAX
 
 __all__ = ["WeirBackend"]
@@ -42,7 +43,7 @@ PRIORITY_STEPS = [-50, 0, 1, 51]
 
 
 class WeirBackend(BaseTaskBackend):
-    """Each name in QUEUES is a Weir queue. OPTIONS has the `url`, and any options of a worker."""
+    """Each name in QUEUES is a Weir queue. OPTIONS has the `url`, `on_commit`, and any options of a worker."""
 
     supports_defer = True
     supports_async_task = True
@@ -52,6 +53,7 @@ class WeirBackend(BaseTaskBackend):
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         options = dict(self.options)
+        on_commit = options.pop("on_commit", None)
         self._url, self._worker_options = options.pop("url", None), cast(WorkerOptions, options)
         try:
             if not isinstance(self._url, str):
@@ -59,6 +61,8 @@ class WeirBackend(BaseTaskBackend):
             if not self.queues or isinstance(params.get("QUEUES"), str):
                 raise ValueError("QUEUES must list the queues, so that the workers know them")
             self._streams = {name: shared_stream(self._url, name) for name in sorted(self.queues)}
+            spelling = f'"on_commit": True in the OPTIONS of TASKS[{alias!r}]'
+            self._on_commit = {name: OnCommit(name, on_commit, spelling) for name in self._streams}
             for stream in self._streams.values():
                 Definition(stream, Hooks(), None, self._worker_options)  # This checks the options.
         except (TypeError, ValueError) as error:
@@ -75,9 +79,17 @@ class WeirBackend(BaseTaskBackend):
         priority = 5 - bisect.bisect(PRIORITY_STEPS, task.priority)
         options = SubmitOptions(name=task.module_path, priority=priority, group=self._worker_options.get("group"))
         with producer_span("send", stream.name) as ids:
-            ids += _records.submit(stream, [encode_submission(stream.name, call, options, extra)])
-        result = decode_result(task, call, JobStatus(id=ids[0], state="waiting", submitted=datetime.now(UTC)))
-        task_enqueued.send(type(self), task_result=result)
+            submission = encode_submission(stream.name, {**call, CHECKED: fits(task, args, kwargs)}, options, extra)
+            ids.append(submission.id)
+            status = JobStatus[Any](id=submission.id, state="waiting", submitted=datetime.now(UTC))
+            result = decode_result(task, call, status)
+
+            def send() -> None:
+                _records.submit(stream, [submission])
+                task_enqueued.send(type(self), task_result=result)
+
+            if not self._on_commit[task.queue_name].defers(send):
+                send()
         return result
 
     def get_result(self, result_id: str) -> "TaskResult[..., Any]":
@@ -96,7 +108,7 @@ class WeirBackend(BaseTaskBackend):
         if queue_name not in self._streams:
             raise ValueError(f"there is no queue {queue_name!r}; add it to the QUEUES of TASKS[{self.alias!r}]")
         queue: Queue[Any] = Queue(self._url, queue_name)
-        queue.worker(functools.partial(run_task, self), **(self._worker_options | options))
+        queue._define(Definition(queue._stream, queue._hooks, TaskRunner(self), self._worker_options | options))
         return queue
 
     def _define_workers(self) -> None:

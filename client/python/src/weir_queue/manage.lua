@@ -8,10 +8,12 @@
 local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
 local ROWS_MAX, BYTES_MAX = 1000, 1024 * 1024
 local TIMERS_PER_MS_MAX, KEYS_MAX, DEFERRED_PAUSES_MAX = 100000, 10000, 1000
+local PAGE_CHANGES_MAX, PAGE_WARNINGS_MAX = 100, 3
 local ID_PART_MAX = '18446744073709551615'
 -- These tables and `list_pending` classify states as node/admin/src/job_state.rs does.
 local IS_UNFINISHED = { waiting = true, running = true, cancelling = true, retrying = true, exhausted = true }
 local IS_RUNNING, IS_HELD = { running = true, cancelling = true }, { scheduled = true, blocked = true }
+local IS_PAUSE = { paused = true, ['dead-letter'] = true }
 -- The lists of XINFO JOBS that follow the timers, each with its successor.
 local HELD_LISTS = { scheduled = 'blocked', blocked = 'end', ['end'] = false }
 -- An ID that the server has generated is a time after this one, in 2001.
@@ -298,6 +300,19 @@ function operations.resume(_, group, key)
   return set_pause('RESUME', group, key)
 end
 
+function operations.is_paused(_, group, key)
+  local has_group = groups_of(stream)[group]
+  if not has_group or (as_map(redis.call('XINFO', 'POLICY', stream, group) or {}).ackwait or 0) == 0 then
+    for _, each in ipairs(cjson.decode(redis.call('HGET', declared, 'pauses:' .. group) or '[]')) do
+      if each == '' or each == key then return 1 end
+    end
+  end
+  if not has_group then return 0 end
+  if as_map(redis.call('XINFO', 'FLOW', stream, group)).paused == 1 then return 1 end
+  local row = key and redis.call('XINFO', 'KEYS', stream, group, 'KEY', key)[1]
+  return row and IS_PAUSE[as_map(row).reason] and 1 or 0
+end
+
 -- Runs `delete`, which takes an entry from all groups, unless another group needs the entry and `force` is not '1'.
 -- A callback for dead jobs passes the ID of its own letter as `force`.
 local function delete_shared(key, id, group, force, delete)
@@ -439,6 +454,52 @@ function operations.remove(cursor, id, group, force)
     return refuse('ERR %q is not a delayed job; `unschedule` removes a recurring job, and XSCHEDULE CANCEL any other timer', id)
   end
   return may_cancel and 'cancel' or refuse('ERR the queue has other groups, and a delayed job is for all of them; `cancel` removes it')
+end
+
+-- The ID of the newest dead letter or entry. Jobs that arrive or die later are left alone.
+local function last_id_of(state)
+  local last = redis.call('XREVRANGE', state == 'dead' and dead_letters or stream, '+', '-', 'COUNT', 1)[1]
+  return last and last[1] or '0-0'
+end
+
+-- Returns the result of `retry` or `remove` for a listed job.
+local function change_listed(operation, job, group, force)
+  if job.cursor:find('^timer:') and not job.cursor:find('^timer:%d+:job:') then return 0 end
+  local result = operations[operation](job.cursor, job.id, job.group or group, force)
+  if result ~= 'cancel' then return result end
+  return job.cursor:find('^timer:') and redis.call('XSCHEDULE', 'CANCEL', stream, 'job:' .. job.id) or 0
+end
+
+-- Retries or removes the listed jobs, a page in each run. The cursor has the counts so far, and a last run returns them.
+function operations.change_all(cursor, operation, state, group, all_groups, force)
+  local run = cursor == '' and { changed = 0, left = 0, last = last_id_of(state), cursor = '' } or cjson.decode(cursor)
+  if run.is_over then
+    if run.left == 0 then return run.changed end
+    return refuse('ERR %d jobs were changed, and %d were left; the first because: %s', run.changed, run.left, run.reason)
+  end
+  if state ~= 'scheduled' and state ~= 'dead' and #groups_of(stream) > 0 and not groups_of(stream)[group] then
+    return no_group(group)
+  end
+  local rows, next_cursor = operations.jobs(run.cursor, state, group, all_groups, PAGE_CHANGES_MAX)
+  local changed_before = run.changed
+  for _, row in ipairs(rows) do
+    local job = as_map(row)
+    local position = job.cursor:match('^dead:(.+)$') or state == 'waiting' and job.cursor
+    if position and is_before(run.last, position) then
+      next_cursor = nil
+      break
+    end
+    local is_wanted = all_groups == '1' or (job.group or group) == group
+    local result = is_wanted and change_listed(operation, job, group, force) or 0
+    if type(result) == 'table' then
+      run.left, run.reason = run.left + 1, run.reason or result.err:gsub('^%u+ ', '')
+    else
+      run.changed = run.changed + result
+    end
+  end
+  for i = #warnings, PAGE_WARNINGS_MAX + 1, -1 do warnings[i] = nil end
+  run.cursor, run.is_over = next_cursor or '', not next_cursor
+  return run.changed > changed_before and 1 or 0, cjson.encode(run)
 end
 
 local result, cursor = operations[ARGV[1]](unpack(ARGV, 2))

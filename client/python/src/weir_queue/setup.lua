@@ -6,13 +6,13 @@
 -- A worker that gets OOM repeats the script with the flag allow-oom and a third argument: 'memory-full', and then
 -- 'disk-full'. That creates a missing group, because only workers can drain the server, and widens the filter of an
 -- existing one. Other changes are deferred.
--- Returns the group's policy and a list of warnings.
+-- Returns the group's policy, or without one the filters of all groups that have a lease, and a list of warnings.
 --
 -- An option is applied only when the program's value changes, so a restart keeps an operator's edit.
 -- The script of release 0.1.3 may run on the same keys at any time, and reads the same records.
 local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
 local is_full = ARGV[3] ~= nil
-local CONSUMER_TTL_MS = 3600000
+local CONSUMER_TTL_MS, DEFAULT_GROUP = 3600000, 'workers'
 
 -- Each row has an option, the library's default, and the server's value when it is not set.
 local OPTIONS = {
@@ -231,6 +231,17 @@ local function apply_pauses(group)
   if #keys > 0 then record(field, '[]') end
 end
 
+-- A producer that knows no group records its jobs for the default one.
+local function check_waiting_records(name)
+  if name == DEFAULT_GROUP or #read_groups(stream) > 1 then return end
+  local queued = as_map(call_if_available('XINFO', 'JOBS', stream) or {}).queued or 0
+  local first = queued > 0 and redis.call('XRANGE', stream, '-', '+', 'COUNT', 1)[1]
+  if first and not status_of(stream, name, first[1]).job then
+    warn('jobs that were submitted for another group will run here, but end as dropped without a result; '
+      .. 'submit them with the option `group`, or start this worker first')
+  end
+end
+
 local function configure_group(name, given)
   local is_new = not read_groups(stream)[name]
   if is_new then redis.call('XGROUP', 'CREATE', stream, name, '0') end
@@ -247,6 +258,7 @@ local function configure_group(name, given)
     or protect_filter(group, given)
   if failure and is_new then redis.call('XGROUP', 'DESTROY', stream, name) end
   if failure then return redis.error_reply(failure) end
+  if is_new then check_waiting_records(name) end
   for option, value in pairs(plan.records) do record(option .. ':' .. name, value) end
   for _, note in ipairs(is_new and {} or plan.notes) do warn('changed %s', note) end
 
@@ -257,9 +269,21 @@ local function configure_group(name, given)
   return { redis.call('XINFO', 'POLICY', stream, name), warnings }
 end
 
+-- A group is listed with the patterns of the names that it gets. It is left out if it filters by another field.
+local function list_filters()
+  local filters = {}
+  for _, group in ipairs(read_groups(stream)) do
+    local policy = as_map(redis.call('XINFO', 'POLICY', stream, group.name) or {})
+    if (policy.filterfield or 'name') == 'name' and (policy.ackwait or 0) > 0 then
+      filters[#filters + 1], filters[#filters + 2] = group.name, policy.filterfield and policy.filter or {}
+    end
+  end
+  return filters
+end
+
 if not pcall(redis.acl_check_cmd, 'XTAKE', stream, 'group', 'consumer') then
   return redis.error_reply('ERR this server has no XTAKE command; weir-queue needs Weir 0.1.3 or later')
 end
 configure_stream()
 if ARGV[1] then return configure_group(ARGV[1], cjson.decode(ARGV[2])) end
-return { {}, warnings }
+return { list_filters(), warnings }

@@ -6,7 +6,7 @@ from weir_queue import DeadJob, Queue
 from .models import Invitation
 
 log = logging.getLogger(__name__)
-queue = Queue(settings.WEIR_URL, "invites")
+queue = Queue(settings.WEIR_URL, "invites", on_commit=True)
 queue.configure_tasks(attempts=5, timeout="30s")
 
 

@@ -1,3 +1,5 @@
+import time
+
 from django.tasks import task
 from weir_queue import current_job
 
@@ -23,3 +25,8 @@ def flaky(context, failures):
 @task
 def opaque():
     return object()
+
+
+@task(backend="brief", queue_name="brief")
+def slow():
+    time.sleep(60)

@@ -4,6 +4,7 @@ from datetime import timedelta
 
 from asgiref.sync import async_to_sync
 from django.core.exceptions import ImproperlyConfigured
+from django.db import transaction
 from django.tasks import default_task_backend
 from django.tasks.exceptions import TaskResultDoesNotExist, TaskResultMismatch
 from django.test import SimpleTestCase, override_settings
@@ -11,7 +12,7 @@ from django.utils import timezone
 from weir_queue import Fatal, JobFailed, Queue
 from weir_queue.django import WeirBackend
 
-from .tasks import flaky, greet, opaque, pair
+from .tasks import flaky, greet, opaque, pair, slow
 
 URL = os.environ["WEIR_URL"]
 queue = Queue(URL, "default")
@@ -29,6 +30,31 @@ def error_classes(result):
 
 
 class BackendTests(SimpleTestCase):
+    databases = frozenset(["default"])
+
+    def test_a_task_is_enqueued_when_its_transaction_commits(self):
+        with transaction.atomic():
+            kept = pair.enqueue(1, 2)
+            with transaction.atomic():
+                undone = pair.enqueue(3, 4)
+                transaction.set_rollback(True)
+            self.assertRaises(TaskResultDoesNotExist, kept.refresh)
+        assert finished(kept).return_value == [1, 2]
+        self.assertRaises(TaskResultDoesNotExist, undone.refresh)
+
+    def test_a_task_that_times_out_fails(self):
+        assert error_classes(finished(slow.enqueue())) == [JobFailed]
+
+    def test_a_task_of_a_later_release_waits_without_spending_attempts(self):
+        newer = {"args": [1, 2, 3], "kwargs": {}, "checked": True}
+        jobs = [queue.submit(newer, name=name) for name in ("shop.tasks.new", "shop.new.task", pair.module_path)]
+        for job in jobs:
+            while not (status := job.status()).error:
+                time.sleep(0.02)
+            assert (status.state, status.error.partition(":")[0]) in [(s, "UnknownTask") for s in ("retrying", "running")]
+            job.cancel()
+        assert error_classes(finished(pair.enqueue(1, 2, 3))) == [TypeError, TypeError]
+
     def test_a_result_has_its_call_and_its_value(self):
         result = pair.get_result(finished(pair.using(priority=7).enqueue(1, second="é")).id)
         assert (result.args, result.kwargs, result.return_value) == ([1], {"second": "é"}, [1, "é"])

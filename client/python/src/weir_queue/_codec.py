@@ -1,0 +1,82 @@
+"""Converts an argument or a result to JSON and back, according to its annotation. It arrives equal, or a warning says so."""
+
+import inspect
+import json
+import sys
+import types
+import typing
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from ._connection import log
+
+WARNINGS_MAX = 20
+
+
+class Stored(NamedTuple):
+    document: bytes
+    repairs: list[Any]
+    """See `_repairs`."""
+
+
+class Codec:
+    def __init__(self, title: str, hint: Any) -> None:
+        # pydantic is slow to import, and only tasks need it.
+        import pydantic
+
+        from . import _repairs
+
+        self.title, self.adapter = title, pydantic.TypeAdapter[Any](hint)
+        self.repairs = _repairs.Repairs(self.adapter)
+        self.warned: set[str] = set()
+
+    @classmethod
+    def of(cls, title: str, annotation: object, function: Callable[..., object]) -> "Codec | None":
+        """Returns None if the value must be JSON as it is. This evaluates only one annotation of the function."""
+        if annotation is inspect.Signature.empty:
+            return None
+        holder = types.SimpleNamespace(__annotations__={"hint": annotation})
+        scope = getattr(inspect.unwrap(function), "__globals__", {})
+        hint = typing.get_type_hints(holder, scope, include_extras=True)["hint"]
+        return None if hint is Any else cls(title, hint)
+
+    def dump(self, value: object) -> Stored:
+        value = self.adapter.validate_python(value)
+        document = self.adapter.dump_json(value, by_alias=True, round_trip=True)
+        # This raises an error for what no reader could load, such as NaN.
+        repairs = list(self.repairs.find(value, self.adapter.validate_json(document)))
+        self._warn_of_changes(repairs)
+        return Stored(document, repairs)
+
+    def load(self, stored: Stored) -> object:
+        # Strict types accept a UUID or a date as a string only from JSON text.
+        value = self.adapter.validate_json(stored.document)
+        if not stored.repairs:
+            return value
+        try:
+            self._warn_of_changes(stored.repairs)
+            return self.repairs.apply(value, stored.repairs)
+        except (TypeError, LookupError) as error:
+            raise ValueError(f"its repairs are malformed: {error}") from None
+
+    def _warn_of_changes(self, repairs: list[Any]) -> None:
+        from ._repairs import SECRET_ADVICE
+
+        for path, kind, *_ in repairs:
+            if kind not in ("changed", "secret") or len(self.warned) >= WARNINGS_MAX:
+                continue
+            place = "".join("[*]" if isinstance(step, int) else f".{json.dumps(step)[1:-1]:.100}" for step in path)
+            if place not in self.warned:
+                self.warned.add(place)
+                change = "changes on its way through JSON; check its annotation"
+                change = f"is a secret, which is not stored; {SECRET_ADVICE}" if kind == "secret" else change
+                log.warning("%s%s %s", self.title, place and f" at {place}", change)
+
+
+def signature_of(function: Callable[..., object]) -> inspect.Signature:
+    """An annotation may name a class that is defined later. From Python 3.14 on, that needs no quotes."""
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    return inspect.signature(function)

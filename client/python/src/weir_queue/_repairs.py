@@ -1,0 +1,138 @@
+"""Finds and restores what a value loses in JSON: its unset fields, its member of a union, and its secrets.
+
+A *repair* is stored beside the JSON, so readers that do not know it still get the same document. It is a list of a path,
+a kind and its arguments. A step of a path is the name of a field, or a position among the items of a container.
+"""
+
+import dataclasses
+import functools
+import json
+import sys
+from collections.abc import Iterator
+from typing import Any, TypeAlias
+
+from pydantic import BaseModel, Secret, SecretBytes, SecretStr, TypeAdapter
+
+Path: TypeAlias = tuple[str | int, ...]
+Repair: TypeAlias = list[Any]
+
+SECRETS = (Secret, SecretBytes, SecretStr)
+SECRET_ADVICE = "pass a reference to it, or give the field a serializer that returns get_secret_value()"
+
+
+class Repairs:
+    def __init__(self, adapter: "TypeAdapter[Any]") -> None:
+        self.classes = {name_of(each): each for each in classes_in(adapter.core_schema)}
+        """A job can name no other class than those in the annotation."""
+
+    def find(self, sent: Any, got: Any, path: Path = ()) -> Iterator[Repair]:
+        """Compares a value with its copy from JSON. The kind "changed" marks what cannot be restored."""
+        if type(sent) is not type(got) and is_record(got) and self.classes.get(name_of(type(sent))) is type(sent):
+            adapter = adapter_of(sent.__class__)
+            got = adapter.validate_json(stored := adapter.dump_json(sent, by_alias=True, round_trip=True))
+            yield [path, "class", name_of(type(sent)), json.loads(stored)]
+        if type(sent) is not type(got) and (is_record(sent) or sent != got):
+            yield [path, "changed"]
+        elif (items := items_of(sent)) is None:
+            if sent != got:
+                yield [path, "secret" if isinstance(sent, SECRETS) else "changed"]
+        elif (others := items_of(got) or {}).keys() != items.keys() or differs_beside_items(sent, got):
+            yield [path, "changed"]
+        else:
+            if isinstance(sent, BaseModel) and (unset := got.model_fields_set - sent.model_fields_set):
+                yield [path, "unset", *sorted(unset)]
+            for step, item in items.items():
+                if type(item) not in (str, int, bool) or item != others[step]:
+                    yield from self.find(item, others[step], (*path, step))
+
+    def apply(self, value: Any, repairs: list[Repair], depth: int = 0) -> Any:
+        """A value's own repairs precede those of its items."""
+        inner: dict[str | int, list[Repair]] = {}
+        for repair in repairs:
+            if len(repair[0]) == depth:
+                value = self._restore(value, repair[1], repair[2:])
+            else:
+                inner.setdefault(repair[0][depth], []).append(repair)
+        items = (items_of(value) or {}) if inner else {}
+        # Another release of the program may lack a field.
+        repaired = {step: self.apply(items[step], each, depth + 1) for step, each in inner.items() if step in items}
+        replaced = {step: item for step, item in repaired.items() if item is not items[step]}
+        return with_items(value, replaced) if replaced else value
+
+    def _restore(self, value: Any, kind: str, arguments: list[Any]) -> Any:
+        if kind == "class":
+            if arguments[0] not in self.classes:
+                raise ValueError(f"it holds a {arguments[0]}, which the annotation lacks")
+            return adapter_of(self.classes[arguments[0]]).validate_json(json.dumps(arguments[1]))
+        if kind == "unset" and isinstance(value, BaseModel):
+            value.model_fields_set.difference_update(arguments)
+        if kind == "secret" and isinstance(value, SECRETS):
+            vars(value)["get_secret_value"] = Withheld(value.get_secret_value())
+        return value
+
+
+@dataclasses.dataclass
+class Withheld:
+    """Replaces the method of a secret that has arrived as asterisks."""
+
+    mask: object
+
+    def __call__(self) -> Any:
+        # Printing and comparing the secret call this too, and must keep working.
+        if sys._getframe(1).f_globals.get("__name__") == "pydantic.types":
+            return self.mask
+        raise ValueError(f"this secret was not stored with the job; {SECRET_ADVICE}")
+
+
+@functools.cache
+def adapter_of(record: Any) -> "TypeAdapter[Any]":
+    return TypeAdapter(record)
+
+
+def name_of(record: type) -> str:
+    """The module is left out, because it is `__main__` in only some processes."""
+    return record.__qualname__
+
+
+def classes_in(schema: object) -> Iterator[type]:
+    if isinstance(schema, dict):
+        if schema.get("type") in ("model", "dataclass") and isinstance(schema.get("cls"), type):
+            yield schema["cls"]
+        schema = [value for name, value in schema.items() if name != "default" or isinstance(value, dict)]
+    if isinstance(schema, list | tuple):
+        for each in schema:
+            yield from classes_in(each)
+
+
+def is_record(value: object) -> bool:
+    return isinstance(value, BaseModel) or (dataclasses.is_dataclass(value) and not isinstance(value, type))
+
+
+def items_of(value: Any) -> dict[Any, Any] | None:
+    """Returns the parts of a value by their step, or None if it has none."""
+    if isinstance(value, list | tuple | dict):
+        return dict(enumerate(value.values() if isinstance(value, dict) else value))
+    if isinstance(value, BaseModel):
+        return dict(value)
+    return (
+        {each.name: getattr(value, each.name, None) for each in dataclasses.fields(value)} if is_record(value) else None
+    )
+
+
+def differs_beside_items(sent: Any, got: Any) -> bool:
+    if isinstance(sent, BaseModel):
+        return bool(sent.__pydantic_private__ != got.__pydantic_private__)
+    return isinstance(sent, dict) and list(sent) != list(got)
+
+
+def with_items(value: Any, replaced: dict[Any, Any]) -> Any:
+    if isinstance(value, tuple):
+        return getattr(value, "_make", tuple)(replaced.get(index, item) for index, item in enumerate(value))
+    keys = list(value) if isinstance(value, dict) else None
+    for step, item in replaced.items():
+        if isinstance(step, str):
+            # This works for frozen classes, and does not mark the field as set.
+            object.__setattr__(value, step, item)
+        else:
+            value[keys[step] if keys else step] = item
+    return value

@@ -1,0 +1,158 @@
+"""An argument or a result arrives equal, or a warning says that it does not. Nothing here connects."""
+
+import dataclasses
+import json
+import random
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any, NamedTuple
+from uuid import UUID, uuid4
+
+import pytest
+from pydantic import BaseModel, Field, SecretStr, TypeAdapter
+from weir_queue._arguments import Arguments, Returns
+from weir_queue._entry import encode_fields
+
+
+class Patch(BaseModel):
+    name: str | None = None
+    email: str | None = Field(None, alias="eMail")
+    token: UUID = Field(default_factory=uuid4)
+
+
+class Sent(BaseModel, frozen=True):
+    to: str
+    tries: int = 1
+
+
+class Bounced(BaseModel, frozen=True):
+    to: str
+    tries: int = 1
+
+
+class Urgent(Sent):
+    pager: str = "none"
+
+
+@dataclasses.dataclass(frozen=True)
+class Parcel:
+    outcome: Sent | Bounced
+
+
+class Pair(NamedTuple):
+    left: Sent | Bounced
+    right: Patch
+
+
+class Login(BaseModel):
+    user: str
+    password: SecretStr
+
+
+def outcome(rng):
+    return rng.choice([Sent, Bounced])(to="ann", **rng.choice([{}, {"tries": 1}, {"tries": 2}]))
+
+
+def patch(rng):
+    return Patch(**{name: rng.choice([None, "x"]) for name in rng.sample(["name", "eMail"], rng.randrange(3))})
+
+
+EXACT = [
+    (int, lambda rng: rng.randrange(-(2**70), 2**70)),
+    (Decimal, lambda rng: Decimal(rng.randrange(1000)) / 100),
+    (datetime, lambda rng: datetime.fromtimestamp(rng.randrange(2**31), UTC)),
+    (Patch, patch),
+    (Sent | Bounced, outcome),
+    (Parcel, lambda rng: Parcel(outcome(rng))),
+    (Pair, lambda rng: Pair(outcome(rng), patch(rng))),
+]
+LOSSY = [
+    (Sent, lambda rng: Urgent(to="ann")),
+    (str | UUID, lambda rng: rng.choice(["x", UUID(int=7)])),
+    (object, lambda rng: rng.choice([[1], (1,), {1: 2}, UUID(int=7)])),
+    (Login, lambda rng: Login(user="ann", password="hunter2")),
+]
+
+
+def draw_type(rng, leaves, depth):
+    """Returns an annotation, and a function that draws its values."""
+    if not depth:
+        return rng.choice(leaves)
+    hint, draw = draw_type(rng, leaves, depth - 1)
+    return rng.choice(
+        [
+            (hint | None, lambda rng: rng.choice([None, draw(rng)])),
+            (list[hint], lambda rng: [draw(rng) for _ in range(rng.randrange(3))]),
+            (tuple[int, hint], lambda rng: (1, draw(rng))),
+            (dict[int, hint], lambda rng: {rng.randrange(9): draw(rng) for _ in range(rng.randrange(3))}),
+        ]
+    )
+
+
+def describe(value):
+    """Unlike `==`, this tells all classes apart, and shows which fields were set."""
+    if isinstance(value, SecretStr):
+        return dict(vars(value))
+    if isinstance(value, BaseModel):
+        return type(value), sorted(value.model_fields_set), describe(dict(value))
+    if dataclasses.is_dataclass(value):
+        return type(value), describe(vars(value))
+    if isinstance(value, list | tuple | dict):
+        return type(value), [describe(each) for each in (value.items() if isinstance(value, dict) else value)]
+    return type(value), value
+
+
+def function_of(hint):
+    def function(value): ...
+
+    function.__annotations__ = {"value": hint, "return": hint}
+    return function
+
+
+def as_argument(hint, value):
+    """The producer and the worker are separate processes, so each has its own codec."""
+    words = encode_fields("q", Arguments("t", function_of(hint)).encode((value,), {}), {})
+    fields = dict(zip(words[::2], words[1::2], strict=True))
+    arrived = Arguments("t", function_of(hint)).decode(json.loads(fields["data"]), fields.get("repairs"))
+    return arrived["value"], json.dumps(json.loads(fields["data"])["value"]).encode(), repr(words)
+
+
+def as_result(hint, value):
+    stored = Returns("t", function_of(hint)).dump(value)
+    return Returns("t", function_of(hint)).load(*stored), stored[0], repr(stored)
+
+
+@pytest.mark.parametrize("send", [as_argument, as_result])
+@pytest.mark.parametrize("leaves", [EXACT, LOSSY], ids=["exact", "lossy"])
+def test_a_value_arrives_equal_or_with_a_warning(send, leaves, caplog):
+    for seed in range(150):
+        rng = random.Random(seed)
+        hint, draw = draw_type(rng, leaves, rng.randrange(4))
+        caplog.clear()
+        arrived, document, everything = send(hint, value := draw(rng))
+        is_equal = describe(arrived) == describe(value)
+        assert is_equal != bool(caplog.records) and (is_equal or leaves is LOSSY), (seed, value, arrived)
+        assert "hunter2" not in everything
+        # Release 0.1.4 stores and reads this document.
+        assert json.loads(document) == json.loads(TypeAdapter(hint).dump_json(value, by_alias=True, round_trip=True))
+
+
+@pytest.mark.parametrize("send", [as_argument, as_result])
+def test_a_secret_that_was_not_stored_cannot_be_used(send, caplog):
+    arrived, *_ = send(Login, Login(user="ann", password="hunter2"))
+    assert "at .password is a secret" in caplog.text and "***" in repr(arrived)
+    with pytest.raises(ValueError, match="was not stored"):
+        arrived.password.get_secret_value()
+
+
+def test_a_job_can_name_only_the_classes_of_its_annotation():
+    arguments = Arguments("t", function_of(Sent))
+    assert arguments.decode({"value": {"to": "a"}}, '{"value": [[["gone"], "unset", "x"]]}') == {"value": Sent(to="a")}
+    for repairs in ('[[[], "class", "Login", {}]]', "[7]", "[[]]", '[[[], "class"]]'):
+        with pytest.raises(ValueError, match="invalid argument 'value'"):
+            arguments.decode({"value": {"to": "a"}}, f'{{"value": {repairs}}}')
+
+
+def test_a_result_without_an_annotation_warns_like_an_argument(caplog):
+    Returns("t", function_of(Any)).dump({1: "a"})
+    assert "result has a key of type int" in caplog.text

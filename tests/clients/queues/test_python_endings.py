@@ -1,0 +1,223 @@
+"""What happens when a Python handler is cancelled or fails: its cleanup, its memory, and its reports."""
+
+import asyncio
+import gc
+import logging
+import signal
+import sys
+import threading
+import weakref
+
+import pytest
+from programs import PATIENCE_SECONDS, until
+from python_programs import dead_errors, has_ended, only_python, start, write
+from weir_queue import Fatal, NewJob
+
+pytestmark = only_python
+
+CLEANS_UP = """
+import subprocess
+q.configure_tasks(attempts=1, concurrency=1)
+q.on_start(lambda: signal.signal(signal.SIGUSR1, signal.SIG_IGN) and None)
+
+@q.task
+def plain():
+    signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+    asyncio.run(asyncio.sleep(0))
+    try:
+        emit("start", other=subprocess.Popen(["sleep", "600"]).pid)
+        hang()
+    except Exception:
+        emit("caught")
+    finally:
+        emit("finally", cancelled=current_job().cancelled.is_set())
+
+@q.task
+async def waits():
+    try:
+        emit("start", other=subprocess.Popen(["sleep", "600"]).pid)
+        await asyncio.sleep(600)
+    finally:
+        emit("finally", cancelled=current_job().cancelled.is_set())
+"""
+
+
+@pytest.mark.parametrize(
+    ("name", "cause", "method"),
+    [("plain", "timeout", "fork"), ("plain", "cancel", "spawn"), ("plain", "deploy", "fork"), ("waits", "cancel", "fork")],
+)
+def test_a_cancelled_handler_in_a_child_cleans_up(app, queue, name, cause, method):
+    job = queue.submit({}, name=name, timeout="2s" if cause == "timeout" else None)
+    worker = start(app, CLEANS_UP, "--processes=1", "--grace=0s", f"--start-method={method}")
+    [started] = worker.wait_for("start")
+    if cause == "cancel":
+        job.cancel()
+    elif cause == "deploy":
+        worker.process.send_signal(signal.SIGTERM)
+    state = {"timeout": "dead", "cancel": "cancelled", "deploy": "retrying"}[cause]
+    until(lambda: job.status().state == state)
+    assert [each["cancelled"] for each in worker.events("finally")] == [True] and not worker.events("caught")
+    until(lambda: has_ended(started["pid"]) and has_ended(started["other"]))
+
+
+def test_a_child_that_ignores_its_interruption_is_killed_before_its_key_continues(app, db, queue):
+    source = """
+    @q.worker(processes=2, attempts=1, lease="1s")
+    def handle(job):
+        emit("start")
+        while job.data:
+            try:
+                hang()
+            except JobInterrupted:
+                emit("interrupted")
+    """
+    queue.add_many([NewJob(True, key="a", timeout="100ms"), NewJob(False, key="a")])
+    worker = start(app, source)
+    first, _ = worker.wait_for("start", 2)
+    assert has_ended(first["pid"]) and len(worker.events("interrupted")) == 1
+
+
+@pytest.mark.parametrize(("guard", "status"), [('if __name__ == "__main__":', 0), ("if True:", 1)])
+def test_a_program_can_spawn_its_own_children(app, queue, guard, status):
+    source = f"""
+    emit("import")
+    q.worker(lambda job: emit("job"), processes=1, start_method="spawn")
+    {guard}
+        q.run(drain=True)
+    """
+    write(app, source)
+    queue.add(1)
+    worker = app.spawn([sys.executable, "program.py"]).finish(status)
+    assert len(worker.events("import")) == 2
+    assert "call run under" in worker.log if status else len(worker.events("job")) == 1
+
+
+def test_a_cancelled_thread_is_interrupted_only_if_it_keeps_computing(app, queue):
+    release, ends = threading.Event(), []
+
+    @queue.worker(timeout="50ms", attempts=1)
+    def handle(job):
+        try:
+            while job.data == "loop" and not release.is_set():
+                pass
+            release.wait(PATIENCE_SECONDS)
+        finally:
+            ends.append((job.data, type(sys.exception()).__name__))
+
+    queue.add_many(map(NewJob, ["wait", "loop"]))
+    queue.run(drain=True)
+    try:
+        assert until(lambda: list(ends)) == [("loop", "JobInterrupted")]
+    finally:
+        release.set()
+    until(lambda: ends[1:] == [("wait", "NoneType")])
+
+
+class Large:
+    pass
+
+
+@pytest.mark.parametrize("kind", ["plain", "async", "hidden async", "middleware", "async middleware", "batch", "outcomes"])
+def test_a_failed_attempt_is_freed_without_a_collection(app, queue, kind):
+    alive = weakref.WeakSet()
+
+    def fail(_job):
+        alive.add(large := Large())
+        try:
+            raise KeyError(id(large))
+        except KeyError as error:
+            raise ValueError("no") from error
+
+    async def fail_async(job):
+        await asyncio.sleep(0)
+        fail(job)
+
+    def outcome(job):
+        try:
+            fail(job)
+        except ValueError as error:
+            return error
+
+    def layer(_job):
+        yield
+
+    async def async_layer(_job):
+        yield
+
+    if "middleware" in kind:
+        queue.middleware(async_layer if "async" in kind else layer)
+    if kind in ("batch", "outcomes"):
+        queue.batch_worker(fail if kind == "batch" else lambda jobs: list(map(outcome, jobs)), attempts=2, backoff="0s")
+    else:
+        handlers = {"async": fail_async, "hidden async": lambda job: fail_async(job)}
+        queue.worker(handlers.get(kind, fail), attempts=2, backoff="0s")
+    queue.add_many([NewJob(None)] * 5)
+    # pytest keeps the log records, and with them the exceptions.
+    logging.disable()
+    gc.disable()
+    try:
+        assert queue.run(drain=True).failed >= 10
+        assert len(alive) == 0
+    finally:
+        gc.enable()
+        logging.disable(logging.NOTSET)
+
+
+@pytest.mark.parametrize("flags", [[], ["--processes=1"]])
+def test_each_dead_job_logs_one_error_with_its_exception(app, db, queue, flags):
+    source = """
+    import logging
+
+    class Tracker(logging.Handler):
+        def emit(self, record):
+            emit("error", type=record.exc_info and record.exc_info[0].__name__)
+
+    logging.getLogger().addHandler(Tracker(logging.ERROR))
+
+    @q.worker(attempts=2, backoff="0s")
+    def handle(job):
+        if job.data == "hang":
+            hang()
+        raise (Fatal if job.data == "fatal" else KeyError)("no")
+    """
+    queue.add_many([NewJob("fatal"), NewJob("fail"), NewJob("hang", timeout="50ms")])
+    worker = start(app, source, "--drain", *flags).finish()
+    assert len(dead_errors(db, queue)) == 3
+    assert sorted(str(each["type"]) for each in worker.events("error")) == ["Fatal", "KeyError", "None"]
+
+
+def test_the_callback_for_dead_jobs_follows_the_workers_group_and_gets_the_record(app, queue):
+    dead = []
+    queue.on_dead_job(dead.append)
+
+    @queue.worker(group="mail")
+    def handle(job):
+        raise Fatal("no")
+
+    job = queue.submit(1)
+    queue.run(drain=True)
+    assert ([each.record_id for each in dead], job.status().state) == ([job.id], "dead")
+
+
+def test_a_job_that_is_added_inside_a_transaction_causes_one_warning_unless_on_commit_is_set(app, queue):
+    source = """
+    import django
+    from django.conf import settings
+    from django.db import transaction
+
+    sqlite = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+    settings.configure(DATABASES={"default": sqlite, "other": sqlite})
+    django.setup()
+    q.add(1)
+    with transaction.atomic():
+        Queue(URL, NAME, on_commit=False).add(2)
+        print("first", file=sys.stderr)
+        q.add(3), q.submit(4)
+        with transaction.atomic("other"):
+            Queue(URL, NAME, on_commit=True).add(6)
+        q.add(5)
+    """
+    write(app, source)
+    before, _, after = app.spawn([sys.executable, "program.py"]).finish().log.partition("first")
+    assert (before, after.count("set on_commit=True")) == ("", 1)
+    assert [job.data for job in queue.jobs("waiting")] == [1, 2, 3, 4, 5, 6]
