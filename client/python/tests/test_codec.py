@@ -1,8 +1,10 @@
 """An argument or a result arrives equal, or a warning says that it does not. Nothing here connects."""
 
 import dataclasses
+import functools
 import json
 import random
+from collections import deque
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -44,6 +46,21 @@ class Pair(NamedTuple):
     right: Patch
 
 
+class Keys(BaseModel):
+    keys: list[str] = []
+    name: str = ""
+
+    @functools.cached_property
+    def count(self):
+        return len(self.keys)
+
+
+def keys(rng):
+    value = Keys(keys=["a"] * rng.randrange(2))
+    assert value.count < 2
+    return value
+
+
 class Login(BaseModel):
     user: str
     password: SecretStr
@@ -62,12 +79,15 @@ EXACT = [
     (Decimal, lambda rng: Decimal(rng.randrange(1000)) / 100),
     (datetime, lambda rng: datetime.fromtimestamp(rng.randrange(2**31), UTC)),
     (Patch, patch),
+    (Keys, keys),
+    (deque[Patch], lambda rng: deque([patch(rng)])),
     (Sent | Bounced, outcome),
     (Parcel, lambda rng: Parcel(outcome(rng))),
     (Pair, lambda rng: Pair(outcome(rng), patch(rng))),
 ]
 LOSSY = [
     (Sent, lambda rng: Urgent(to="ann")),
+    (set[Sent], lambda rng: {Sent(to="ann")}),
     (str | UUID, lambda rng: rng.choice(["x", UUID(int=7)])),
     (object, lambda rng: rng.choice([[1], (1,), {1: 2}, UUID(int=7)])),
     (Login, lambda rng: Login(user="ann", password="hunter2")),
@@ -94,10 +114,14 @@ def describe(value):
     if isinstance(value, SecretStr):
         return dict(vars(value))
     if isinstance(value, BaseModel):
-        return type(value), sorted(value.model_fields_set), describe(dict(value))
+        return (
+            type(value),
+            sorted(value.model_fields_set),
+            describe([getattr(value, name) for name in type(value).model_fields]),
+        )
     if dataclasses.is_dataclass(value):
         return type(value), describe(vars(value))
-    if isinstance(value, list | tuple | dict):
+    if isinstance(value, list | tuple | set | deque | dict):
         return type(value), [describe(each) for each in (value.items() if isinstance(value, dict) else value)]
     return type(value), value
 

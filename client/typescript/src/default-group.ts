@@ -33,7 +33,8 @@ export class DefaultGroup {
     if (this.#isUsual) return DEFAULT_GROUP;
     const matching = [...this.existing, ...this.declared].filter(([, patterns]) => hasName(patterns, name));
     const groups = [...new Set(matching.map(([group]) => group))].sort();
-    const [first] = groups;
+    // Another group may have been abandoned.
+    const first = groups.find((group) => this.declared.has(group)) ?? groups[0];
     if (first === undefined || groups.includes(DEFAULT_GROUP)) return DEFAULT_GROUP;
     if (groups.length > 1 && !this.#hasWarned) {
       this.#hasWarned = true;

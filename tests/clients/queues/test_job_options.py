@@ -1,7 +1,7 @@
 """The limits and the group of a single job, and changes to all jobs of a state."""
 
 from programs import entries, once_per_package, until
-from weir_queue import NewJob
+from weir_queue import Counts, NewJob
 
 pytestmark = once_per_package
 
@@ -114,3 +114,18 @@ def test_jobs_that_another_group_needs_are_left_with_an_error(app, queue):
     )
     assert "NOGROUP" in producer.reply("remove_all", "waiting", group="misspelt")["error"]
     assert producer.call("remove_all", "waiting", force=True) == 3
+
+
+def test_removing_all_scheduled_jobs_releases_no_dependent(app, queue):
+    app.drain()
+    last = queue.submit_many([NewJob({}, delay="1h")] * 550)
+    for _ in range(2):
+        last = queue.submit_many(NewJob({}, id=f"{each.id}+", after=[each]) for each in last)
+    assert app.producer().call("remove_all", "scheduled") == 1650
+    assert queue.counts() == Counts(0, 0, 0, 0, 0)
+
+
+def test_jobs_without_a_record_cause_no_warning_about_their_group(app, queue):
+    queue.add({})
+    queue.submit({}, group="mail")
+    assert "dropped" not in app.drain(group="mail").log

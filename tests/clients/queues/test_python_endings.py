@@ -5,11 +5,10 @@ import gc
 import logging
 import signal
 import sys
-import threading
 import weakref
 
 import pytest
-from programs import PATIENCE_SECONDS, until
+from programs import until
 from python_programs import dead_errors, has_ended, only_python, start, write
 from weir_queue import Fatal, NewJob
 
@@ -92,25 +91,46 @@ def test_a_program_can_spawn_its_own_children(app, queue, guard, status):
     assert "call run under" in worker.log if status else len(worker.events("job")) == 1
 
 
-def test_a_cancelled_thread_is_interrupted_only_if_it_keeps_computing(app, queue):
-    release, ends = threading.Event(), []
+def test_a_cancelled_thread_that_keeps_computing_slows_the_timeouts_of_other_jobs(app, queue):
+    source = """
+    from weir_queue._runaways import Runaways
 
-    @queue.worker(timeout="50ms", attempts=1)
+    count, rivals = Runaways.count, threading.Event()
+    Runaways.count = lambda self: (found := count(self)) and (rivals.set() or 1000 * found)
+
+    @q.worker(attempts=1)
     def handle(job):
-        try:
-            while job.data == "loop" and not release.is_set():
-                pass
-            release.wait(PATIENCE_SECONDS)
-        finally:
-            ends.append((job.data, type(sys.exception()).__name__))
+        while job.data == "loop":
+            pass
+        rivals.wait() if job.data == "wait" else time.sleep(0.5)
+    """
+    queue.add_many([NewJob("loop", timeout="50ms"), NewJob("wait"), NewJob("slow", timeout="100ms")])
+    worker = start(app, source, "--drain")
+    assert worker.summary() == {"done": 2, "failed": 1} and "keeps computing" in worker.log
 
-    queue.add_many(map(NewJob, ["wait", "loop"]))
-    queue.run(drain=True)
-    try:
-        assert until(lambda: list(ends)) == [("loop", "JobInterrupted")]
-    finally:
-        release.set()
-    until(lambda: ends[1:] == [("wait", "NoneType")])
+
+def test_a_child_gets_none_of_the_parents_thread_local_state_and_finalizes_none(app, queue):
+    source = """
+    class Session:
+        def __del__(self):
+            emit("closed")
+
+    local = threading.local()
+    local.session = Session()
+
+    @q.worker(processes=1, attempts=1)
+    def handle(job):
+        assert not hasattr(local, "session") and threading.current_thread() is threading.main_thread()
+        try:
+            loop = asyncio.get_event_loop()
+        except RuntimeError:
+            loop = asyncio.new_event_loop()
+        loop.run_until_complete(asyncio.sleep(0))
+    """
+    queue.add(1)
+    worker = start(app, source, "--drain")
+    assert worker.summary() == {"done": 1}
+    assert {each["pid"] for each in worker.events("closed")} <= {worker.process.pid}
 
 
 class Large:
@@ -216,8 +236,11 @@ def test_a_job_that_is_added_inside_a_transaction_causes_one_warning_unless_on_c
         with transaction.atomic("other"):
             Queue(URL, NAME, on_commit=True).add(6)
         q.add(5)
+        deferring = Queue(URL, NAME, on_commit=True)
+        deferring.cancel(deferring.add(7, delay="1h"))
+        deferring.submit(8).cancel()
     """
     write(app, source)
     before, _, after = app.spawn([sys.executable, "program.py"]).finish().log.partition("first")
     assert (before, after.count("set on_commit=True")) == ("", 1)
-    assert [job.data for job in queue.jobs("waiting")] == [1, 2, 3, 4, 5, 6]
+    assert [job.data for job in queue.jobs("waiting")] == [1, 2, 3, 4, 5, 6] and not queue.counts().scheduled

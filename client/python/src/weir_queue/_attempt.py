@@ -3,6 +3,7 @@
 import math
 import os
 import random
+import sys
 import time
 import traceback
 from collections.abc import Iterator, Sequence
@@ -211,7 +212,9 @@ def log_failure(title: str, job: Job[Any], error: BaseException | None) -> None:
 
 
 def log_death(title: str, job: Job[Any], error: BaseException | None = None) -> None:
-    """Error trackers such as Sentry report the exception of a record at this level."""
+    # From version 3 on, Sentry ignores log records by default. Otherwise it recognizes the record as a duplicate.
+    if error is not None and (capture := getattr(sys.modules.get("sentry_sdk"), "capture_exception", None)):
+        capture(error)
     log.error("%s: giving up on %r; `weir dlq list` shows dead jobs", title, job, exc_info=error)
 
 

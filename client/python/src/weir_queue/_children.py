@@ -52,6 +52,9 @@ class Children:
     def is_held_up(self, attempt: Attempt) -> bool:
         return False
 
+    def rivals(self) -> int:
+        return 0
+
     def close(self) -> None:
         for _ in self.threads:
             self.inbox.put(None)

@@ -92,6 +92,11 @@ def load_all(parser: argparse.ArgumentParser, modules: list[str], settings: str 
         load_before_django(parser, modules)
     for name in modules:
         load(parser, name)
+    if not defined and not modules:
+        settings = os.environ["DJANGO_SETTINGS_MODULE"]
+        parser.error(
+            f"{settings} has no WeirBackend in TASKS, and its applications define no worker; name the settings that manage.py uses"
+        )
     if not defined:
         parser.error("the modules define no worker; define one with @queue.worker() or @queue.task()")
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from ._connection import log
+from ._json import CHANGED
 
 WARNINGS_MAX = 20
 
@@ -44,7 +45,11 @@ class Codec:
         value = self.adapter.validate_python(value)
         document = self.adapter.dump_json(value, by_alias=True, round_trip=True)
         # This raises an error for what no reader could load, such as NaN.
-        repairs = list(self.repairs.find(value, self.adapter.validate_json(document)))
+        copy = self.adapter.validate_json(document)
+        try:
+            repairs = list(self.repairs.find(value, copy))
+        except Exception:  # noqa: BLE001 - The program's own comparison has failed.
+            repairs = CHANGED
         self._warn_of_changes(repairs)
         return Stored(document, repairs)
 

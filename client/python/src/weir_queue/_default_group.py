@@ -29,7 +29,11 @@ class DefaultGroup:
 
     def of(self, name: str | None) -> str:
         known = (*self.existing.items(), *self.declared.items())
-        groups = sorted({group for group, patterns in known if has_name(patterns, name)})
+        # Another group may have been abandoned.
+        groups = sorted(
+            {group for group, patterns in known if has_name(patterns, name)},
+            key=lambda each: (each not in self.declared, each),
+        )
         if not groups or DEFAULT_GROUP in groups:
             return DEFAULT_GROUP
         if len(groups) > 1 and not self.has_warned:

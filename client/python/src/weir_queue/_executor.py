@@ -38,6 +38,9 @@ class Executor(Protocol):
     def is_held_up(self, attempt: Attempt) -> bool:
         """Whether another handler keeps this one from running. That time does not count toward its timeout."""
 
+    def rivals(self) -> int:
+        """The number of cancelled handlers that keep computing. Timeouts run slower by as much as those slow a job down."""
+
     def close(self) -> None: ...
 
 
@@ -54,7 +57,7 @@ class LocalExecutor:
         threads: Threads | None = None,
     ) -> None:
         self.definition, self.loop, self.on_end = definition, loop, on_end
-        self.context, self.runaways = contextvars.copy_context(), Runaways()
+        self.context, self.runaways = contextvars.copy_context(), Runaways(definition.title)
         self.threads = threads or Threads(definition.title, self._close_connections)
         self.layers = list(definition.middleware)
         self.loop_layers = max((index + 1 for index, layer in enumerate(self.layers) if layer.is_async), default=0)
@@ -86,6 +89,9 @@ class LocalExecutor:
 
     def is_held_up(self, attempt: Attempt) -> bool:
         return self.loop.is_held_up(attempt)
+
+    def rivals(self) -> int:
+        return self.runaways.count()
 
     def close(self) -> None:
         self.threads.close()

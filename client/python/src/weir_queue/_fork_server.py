@@ -6,6 +6,7 @@ runs no handler, so it can always kill the children when the worker's process is
 """
 
 import contextlib
+import contextvars
 import gc
 import io
 import os
@@ -16,7 +17,8 @@ import struct
 import sys
 import threading
 import traceback
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, Iterator
 from multiprocessing.connection import Connection
 from typing import NamedTuple, Self
 
@@ -28,6 +30,8 @@ PARENT_CHECK_SECONDS = 0.2
 # A request is a pid to kill, or FORK. The reply is the exit code, or the new pid with a socket to that child.
 MESSAGE = struct.Struct("q")
 FORK = 0
+
+inherited: list[object] = []
 
 
 class Child(NamedTuple):
@@ -42,7 +46,7 @@ class ForkServer:
         self.lock, parent = threading.Lock(), os.getpid()
         self.control, theirs = socket_pair()
         with theirs:
-            self.pid = fork([self.control], lambda: serve(theirs, parent, main))
+            self.pid = fork([self.control], lambda: prepare_and_serve(theirs, parent, main))
 
     def start(self) -> Child:
         pid, descriptors = self._request(FORK)
@@ -81,11 +85,31 @@ class ForkServer:
             os.waitpid(self.pid, 0)
 
 
-def serve(control: socket.socket, parent: int, main: Callable[[Connection], None]) -> None:
+def prepare_and_serve(control: socket.socket, parent: int, main: Callable[[Connection], None]) -> None:
+    """Forks from a new thread. That becomes each child's main thread, and has none of the program's thread-local state."""
     ignore_signals()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    # A child frees that state of all other threads, and closing a database connection would end the parent's session.
+    inherited.extend(thread_state())
     # A collection would copy the shared pages, and run the finalizers of the parent's objects.
     gc.freeze()
+    warnings.filterwarnings("ignore", ".* is multi-threaded, use of fork", DeprecationWarning, __name__)
+    thread = threading.Thread(
+        target=contextvars.copy_context().run, args=[serve, control, parent, main], name="weir_main", daemon=False
+    )
+    thread.start()
+    thread.join()
+
+
+def thread_state() -> Iterator[object]:
+    """Yields this thread's values in all `threading.local` objects."""
+    for each in gc.get_objects():
+        if issubclass(type(each), threading.local):
+            with contextlib.suppress(Exception):  # Reading a subclass can run the program's code.
+                yield dict(threading.local.__getattribute__(each, "__dict__"))
+
+
+def serve(control: socket.socket, parent: int, main: Callable[[Connection], None]) -> None:
     children: set[int] = set()
     requests = select.poll()
     requests.register(control, select.POLLIN)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import math
 from collections.abc import Iterator
 from concurrent.futures import Future
@@ -81,7 +82,8 @@ class JobHandle(BaseHandle[T]):
 
         A running job is "cancelling" until its handler ends, and commits nothing. `inputs` also cancels its `after`.
         """
-        return _records.cancel(self._stream, self.id, inputs)
+        cancel = functools.partial(_records.cancel, self._stream, self.id, inputs)
+        return "cancelling" if self._stream.defers(cancel) else cancel()
 
 
 class AsyncJobHandle(BaseHandle[T]):

@@ -15,7 +15,7 @@ from ._context import current
 from ._entry import BYTES_MAX, JobOptions, SubmitOptions, T, encode_job, size_of
 from ._errors import QueueError
 from ._handle import JobHandle
-from ._json import encode_json
+from ._json import CHANGED, encode_json
 from ._status import JobStatus
 from ._stream import Stream
 from ._submission import INPUTS_MAX, Submission, encode_submission
@@ -38,7 +38,7 @@ class Fatal(Exception):
 
 
 class JobInterrupted(BaseException):
-    """Stops a cancelled handler that is a plain function. `except Exception` does not catch it, and `finally` runs."""
+    """Stops a cancelled plain function in a child process. `except Exception` does not catch it, and `finally` runs."""
 
 
 class RetryAfter(Exception):
@@ -171,7 +171,7 @@ class Job(Generic[T]):
         target = self._prepare(queue, "submit")
         with producer_span("create", target.name):
             submission = queue._submission(data, options)
-            self._attach(target.with_group(submission, may_fail=False).command)
+            self._attach(target.with_group(submission, may_wait=False).command)
         return JobHandle(target, submission.id)
 
     def progress(self, value: object) -> None:
@@ -197,7 +197,7 @@ class Job(Generic[T]):
             raise Fatal("a job's result is limited to 1 MiB; store it elsewhere and return a reference to it")
         if repairs and len(result) + len(repairs) > RESULT_BYTES_MAX - NOTES_MARGIN:
             log.warning("the result of %r is too large to keep its unset fields and classes; return a reference", self)
-            repairs = None
+            repairs = encode_json(CHANGED) if len(result) < RESULT_BYTES_MAX - NOTES_MARGIN else None
         self._result, self._repairs = None if result == b"null" else result, repairs
 
     def _prepare(self, queue: Destination[U], method: str) -> Stream:

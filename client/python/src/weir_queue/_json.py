@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from ._connection import log
 
 CONTAINERS = (dict, list, tuple)
+CHANGED = [[(), "changed"]]
+"""The repairs of a value that differs in ways that are not recorded."""
 # Keys that differ from job to job would otherwise give endless new paths.
 WARNINGS_PER_KIND_MAX = 20
 

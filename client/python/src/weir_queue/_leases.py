@@ -11,12 +11,15 @@ from ._held import TICK_SECONDS, HeldJobs
 
 # Frequent renewals notice a lost lease early, and survive an operator who shortens it.
 RENEW_SECONDS = 1.0
+# After a longer gap between two checks, the worker was idle.
+TICK_SECONDS_MAX = 0.25
 TAKEN_BACK = Result("FAIL", "LeaseLost: the server has taken the job back")
 
 
 class Leases:
     def __init__(self, group: Group, held: HeldJobs, executor: Executor) -> None:
         self.group, self.held, self.executor = group, held, executor
+        self.watched_at = time.monotonic()
 
     def cancel(self, attempt: Attempt, result: Result, seconds: float = 0) -> None:
         """Cancels a job with its whole batch. The worker keeps them until the handler returns, for at most `seconds`."""
@@ -41,8 +44,12 @@ class Leases:
 
     def watch(self) -> None:
         self.held.tick()
-        now = time.monotonic()
+        now, rivals = time.monotonic(), self.executor.rivals()
+        lost_seconds = min(now - self.watched_at, TICK_SECONDS_MAX) * rivals / (rivals + 1)
+        self.watched_at = now
         for attempt in self.held.snapshot():
+            if rivals:
+                attempt.timeout_at += lost_seconds
             if self.executor.is_held_up(attempt.lead):
                 attempt.timeout_at = max(attempt.timeout_at, now) + TICK_SECONDS
             if now >= attempt.timeout_at and not attempt.result:

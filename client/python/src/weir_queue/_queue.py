@@ -225,10 +225,11 @@ class Queue(BaseQueue[T], Management[T]):
         """Connects on first use. While no node is available, a request is retried for `timeout`.
 
         With `on_commit`, jobs that are added inside a transaction of Django are sent when that commits. `add` then
-        returns the job's `id` option or a generated one, and `merged` is always false.
+        returns the job's `id` option or a generated one, and `merged` is always false. Cancellations wait too.
         """
         super().__init__(url, name, timeout=timeout)
         self._on_commit = OnCommit(self.name, on_commit)
+        self._stream.on_commit = self._on_commit if on_commit else None
 
     @overload
     def task(self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> Task[P, R]: ...
@@ -277,7 +278,8 @@ class Queue(BaseQueue[T], Management[T]):
 
     def cancel(self, id: str | int) -> bool:
         """Removes a delayed job of `add` that is not due yet, and returns whether it was found. See also `job`."""
-        return self._stream.cancel("job", id)
+        cancel = functools.partial(self._stream.cancel, "job", label("id", id))
+        return self._stream.defers(cancel) or cancel()
 
     def schedule(self, id: str, data: T, **options: Unpack[ScheduleOptions]) -> None:
         """Creates or replaces a recurring job. An unchanged rule keeps its next time, so call this at every start."""

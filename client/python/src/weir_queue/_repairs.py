@@ -8,7 +8,8 @@ import dataclasses
 import functools
 import json
 import sys
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterable, Iterator
 from typing import Any, TypeAlias
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr, TypeAdapter
@@ -34,16 +35,23 @@ class Repairs:
         if type(sent) is not type(got) and (is_record(sent) or sent != got):
             yield [path, "changed"]
         elif (items := items_of(sent)) is None:
-            if sent != got:
+            if sent != got or (isinstance(sent, set | frozenset) and self._differ_in_members(sent, got)):
                 yield [path, "secret" if isinstance(sent, SECRETS) else "changed"]
-        elif (others := items_of(got) or {}).keys() != items.keys() or differs_beside_items(sent, got):
+        elif (others := items_of(got) or {}).keys() != items.keys():
             yield [path, "changed"]
         else:
+            if differs_beside_items(sent, got):
+                yield [path, "changed"]
             if isinstance(sent, BaseModel) and (unset := got.model_fields_set - sent.model_fields_set):
                 yield [path, "unset", *sorted(unset)]
             for step, item in items.items():
                 if type(item) not in (str, int, bool) or item != others[step]:
                     yield from self.find(item, others[step], (*path, step))
+
+    def _differ_in_members(self, sent: Iterable[Any], got: Iterable[Any]) -> bool:
+        """The members of a set have no position, so they cannot be repaired."""
+        equals = {each: each for each in got}
+        return any(any(self.find(each, equals[each])) for each in sent)
 
     def apply(self, value: Any, repairs: list[Repair], depth: int = 0) -> Any:
         """A value's own repairs precede those of its items."""
@@ -110,10 +118,11 @@ def is_record(value: object) -> bool:
 
 def items_of(value: Any) -> dict[Any, Any] | None:
     """Returns the parts of a value by their step, or None if it has none."""
-    if isinstance(value, list | tuple | dict):
+    if isinstance(value, list | tuple | deque | dict):
         return dict(enumerate(value.values() if isinstance(value, dict) else value))
     if isinstance(value, BaseModel):
-        return dict(value)
+        declared = {name: item for name, item in vars(value).items() if name in type(value).model_fields}
+        return declared | (value.__pydantic_extra__ or {})
     return (
         {each.name: getattr(value, each.name, None) for each in dataclasses.fields(value)} if is_record(value) else None
     )
@@ -130,7 +139,9 @@ def with_items(value: Any, replaced: dict[Any, Any]) -> Any:
         return getattr(value, "_make", tuple)(replaced.get(index, item) for index, item in enumerate(value))
     keys = list(value) if isinstance(value, dict) else None
     for step, item in replaced.items():
-        if isinstance(step, str):
+        if isinstance(step, str) and step in (extra := getattr(value, "__pydantic_extra__", None) or {}):
+            extra[step] = item
+        elif isinstance(step, str):
             # This works for frozen classes, and does not mark the field as set.
             object.__setattr__(value, step, item)
         else:

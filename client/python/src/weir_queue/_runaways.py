@@ -1,64 +1,66 @@
-"""Interrupts the cancelled handlers that keep computing in their threads. They would take the GIL from all other jobs.
+"""Counts the cancelled handlers that keep computing in their threads, and so take the GIL from all other jobs.
 
-A handler that waits is left alone, because an exception at an arbitrary point can break the state that it shares.
+Such a thread cannot be stopped, because an exception at an arbitrary point can leave a lock held for good.
 """
 
-import contextlib
-import ctypes
+import sys
 import threading
 import time
 
 from ._attempt import Attempt
-from ._held import TICK_SECONDS
-from ._job import JobInterrupted
+from ._connection import log
 
-CPU_SECONDS_MAX = 0.5
+SAMPLE_SECONDS = 0.25
+# A job that does I/O waits this long for each computing thread, after every call. Python's default is 5 ms.
+SWITCH_SECONDS = 0.0002
 # Where threads have no clocks of their own, as on macOS, the CPU time of the process stands in.
 HAS_THREAD_CLOCKS = hasattr(time, "pthread_getcpuclockid")
 
 
 class Runaways:
-    def __init__(self) -> None:
-        self.lock = threading.Lock()
-        self.limits: dict[Attempt, float] = {}
-        """For each cancelled call, the CPU time of its thread at which it is interrupted."""
-        self.is_watching = False
+    def __init__(self, title: str) -> None:
+        self.title, self.lock = title, threading.Lock()
+        self.cpu_seconds: dict[Attempt, float] = {}
+        """For each cancelled call, the CPU time of its thread at the last sample."""
+        self.sampled_at, self.computing = 0.0, 0
+        self.has_warned = False
 
     def watch(self, attempt: Attempt) -> None:
         with self.lock:
             if attempt.thread is not None:
-                self.limits[attempt] = cpu_seconds(attempt.thread) + CPU_SECONDS_MAX
-                if not self.is_watching:
-                    self.is_watching = True
-                    threading.Thread(target=self._check, name="weir_runaways", daemon=True).start()
+                if not self.cpu_seconds:
+                    self.sampled_at = time.monotonic()
+                self.cpu_seconds[attempt] = cpu_seconds(attempt.thread)
 
     def leave(self, attempt: Attempt) -> None:
-        """The handler's thread calls this. No interruption arrives after it has returned."""
+        """The handler's thread calls this, so no clock is read after that thread has ended."""
         if not attempt.result:
             attempt.thread = None
             return
         with self.lock:
-            self.limits.pop(attempt, None)
+            self.cpu_seconds.pop(attempt, None)
             attempt.thread = None
 
-    def _check(self) -> None:
-        while True:
-            time.sleep(TICK_SECONDS)
+    def count(self) -> int:
+        if not self.cpu_seconds:
+            return 0
+        if (elapsed := time.monotonic() - self.sampled_at) >= SAMPLE_SECONDS:
             with self.lock:
-                for attempt, limit in list(self.limits.items()):
-                    if (thread := attempt.thread) is None or cpu_seconds(thread) >= limit:
-                        del self.limits[attempt]
-                        interrupt(thread)
-                if not self.limits:
-                    self.is_watching = False
-                    return
+                before = self.cpu_seconds
+                self.cpu_seconds = {each: cpu_seconds(each.thread) for each in before if each.thread is not None}
+                used = [now - before[each] for each, now in self.cpu_seconds.items()]
+            # The threads share at most one core, and a busy machine may give them much less.
+            self.computing = sum(seconds > elapsed / (10 * len(used)) for seconds in used)
+            self.sampled_at += elapsed
+        if self.computing and not self.has_warned:
+            self.has_warned = True
+            sys.setswitchinterval(min(sys.getswitchinterval(), SWITCH_SECONDS))
+            message = (
+                "%s: a cancelled handler keeps computing, and slows all jobs down; set processes, so that it is killed"
+            )
+            log.warning(message, self.title)
+        return self.computing
 
 
 def cpu_seconds(thread: int) -> float:
     return time.clock_gettime(time.pthread_getcpuclockid(thread)) if HAS_THREAD_CLOCKS else time.process_time()
-
-
-def interrupt(thread: int | None) -> None:
-    if thread is not None:
-        with contextlib.suppress(AttributeError):  # Only CPython has this function.
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(JobInterrupted))

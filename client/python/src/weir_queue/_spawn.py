@@ -1,5 +1,6 @@
 """Starts a child process as a new interpreter, which imports the program's modules again."""
 
+import hashlib
 import importlib
 import json
 import multiprocessing.spawn
@@ -44,10 +45,15 @@ def plan_of(definition: Definition) -> str:
             "command_line": command_line,
             "django": _django.is_in_use() and "DJANGO_SETTINGS_MODULE" in os.environ,
             "modules": [name for name in sys.modules if name in modules],
-            "worker": definition.title,
+            "worker": identity_of(definition),
             "tasks": sorted(definition.tasks),
         }
     )
+
+
+def identity_of(definition: Definition) -> str:
+    """It is hashed, because the URL may have a password."""
+    return hashlib.sha256(repr((definition.stream.address, definition.group)).encode()).hexdigest()
 
 
 def replace_process(plan: str, pipe: Connection) -> None:
@@ -84,7 +90,7 @@ def load_program(plan: dict[str, Any]) -> Sequence[Definition]:
 
 
 def find_worker(plan: dict[str, Any], definitions: Sequence[Definition]) -> Definition:
-    definition = next((each for each in definitions if each.title == plan["worker"]), None)
+    definition = next((each for each in definitions if identity_of(each) == plan["worker"]), None)
     if not definition:
         raise LookupError(
             "importing the program does not define this worker; to spawn it, define it in a module's body"

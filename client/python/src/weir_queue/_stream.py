@@ -1,9 +1,11 @@
 """The blocking operations on a queue's stream, which both kinds of queue and their workers share."""
 
 import json
+import math
 import re
 import secrets
-from collections.abc import Collection, Iterator, Mapping, Sequence
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
@@ -14,6 +16,7 @@ from ._errors import QueueError, ServerError
 from ._schedules import Schedules
 from ._scripts import CANCEL, MANAGE, SETUP, SETUP_WHEN_FULL, once
 from ._submission import Submission
+from ._transactions import OnCommit
 from ._units import Duration, label, milliseconds
 from ._url import parse_url
 
@@ -48,6 +51,7 @@ class Stream:
         self.is_prepared = False
         self.groups: dict[str, Mapping[str, list[str]]] = {}
         self.default_group = DefaultGroup(self.name)
+        self.on_commit: OnCommit | None = None
         self.address = url, self.name
         self.primary_check = -1, 0.0
         """The connection's turn and the time when records were last known to come from the primary."""
@@ -60,6 +64,10 @@ class Stream:
     def call(self, *commands: Command) -> list[Any]:
         return self.connection.call(commands, self.seconds)
 
+    def defers(self, request: Callable[[], object]) -> bool:
+        """Whether the request will be sent when the current transaction commits, in order with the new jobs."""
+        return self.on_commit is not None and self.on_commit.defers(request)
+
     def prepare(self) -> None:
         if not self.is_prepared:
             self.read_groups()
@@ -70,17 +78,24 @@ class Stream:
         self.default_group.learn({group: list(map(text, patterns)) for group, patterns in filters.items()})
         return filters
 
-    def with_group(self, submission: Submission, may_fail: bool = True) -> Submission:
+    def with_group(self, submission: Submission, may_wait: bool = True) -> Submission:
+        """A handler must not wait, because it may be on the event loop."""
         if submission.has_group:
             return submission
         if self.default_group.is_outdated():
-            try:
+            if may_wait:
                 self.read_groups()
-            except QueueError:
-                if may_fail:
-                    raise
+            else:
+                self.default_group.read_at = math.inf
+                threading.Thread(target=self._refresh_groups, name="weir_groups", daemon=True).start()
         group = self.default_group.of(submission.name)
         return submission if group == DEFAULT_GROUP else submission.in_group(group)
+
+    def _refresh_groups(self) -> None:
+        try:
+            self.read_groups()
+        except QueueError:
+            self.default_group.learn(self.default_group.existing)
 
     def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> dict[str, Any]:
         """Creates or updates a group, and returns the policy that is in force."""

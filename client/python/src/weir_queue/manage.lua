@@ -470,9 +470,54 @@ local function change_listed(operation, job, group, force)
   return job.cursor:find('^timer:') and redis.call('XSCHEDULE', 'CANCEL', stream, 'job:' .. job.id) or 0
 end
 
+local function count_result(run, result)
+  if type(result) == 'table' then
+    run.left, run.reason = run.left + 1, run.reason or result.err:gsub('^%u+ ', '')
+  else
+    run.changed = run.changed + result
+  end
+end
+
+local function blocked_from(from, count)
+  local range = from == '' and { 'COUNT', count } or { 'FROM', from, 'COUNT', count }
+  local page = redis.call('EXISTS', stream) == 1 and call_if_available('XINFO', 'JOBS', stream, 'BLOCKED', unpack(range))
+  return page and page[2] or {}, page and page[1]
+end
+
+-- Removing an input would release its dependents, so the blocked jobs go first, and the newest first. Their list runs the
+-- other way, so the first runs only collect its pages.
+local function remove_blocked(run, change)
+  if run.blocked_from then
+    local ids, next_from = blocked_from(run.blocked_from, ROWS_MAX)
+    if #ids > 0 then table.insert(run.pages, { run.blocked_from, #ids }) end
+    run.blocked_from = next_from or nil
+    return
+  end
+  local ids = blocked_from(unpack(table.remove(run.pages)))
+  for i = #ids, 1, -1 do
+    local record = record_of(stream, ids[i])
+    if record then change({ cursor = 'held:blocked:', id = record.id, group = record.group }) end
+  end
+end
+
+local function change_page(run, change, state, group, all_groups)
+  local rows, next_cursor = operations.jobs(run.cursor, state, group, all_groups, PAGE_CHANGES_MAX)
+  for _, row in ipairs(rows) do
+    local job = as_map(row)
+    local position = job.cursor:match('^dead:(.+)$') or state == 'waiting' and job.cursor
+    if position and is_before(run.last, position) or state == 'scheduled' and not job.due then
+      next_cursor = nil
+      break
+    end
+    change(job)
+  end
+  run.cursor, run.is_over = next_cursor or '', not next_cursor
+end
+
 -- Retries or removes the listed jobs, a page in each run. The cursor has the counts so far, and a last run returns them.
 function operations.change_all(cursor, operation, state, group, all_groups, force)
-  local run = cursor == '' and { changed = 0, left = 0, last = last_id_of(state), cursor = '' } or cjson.decode(cursor)
+  local run = cursor ~= '' and cjson.decode(cursor)
+    or { changed = 0, left = 0, last = last_id_of(state), cursor = '', pages = {}, blocked_from = state == 'scheduled' and '' }
   if run.is_over then
     if run.left == 0 then return run.changed end
     return refuse('ERR %d jobs were changed, and %d were left; the first because: %s', run.changed, run.left, run.reason)
@@ -480,25 +525,12 @@ function operations.change_all(cursor, operation, state, group, all_groups, forc
   if state ~= 'scheduled' and state ~= 'dead' and #groups_of(stream) > 0 and not groups_of(stream)[group] then
     return no_group(group)
   end
-  local rows, next_cursor = operations.jobs(run.cursor, state, group, all_groups, PAGE_CHANGES_MAX)
   local changed_before = run.changed
-  for _, row in ipairs(rows) do
-    local job = as_map(row)
-    local position = job.cursor:match('^dead:(.+)$') or state == 'waiting' and job.cursor
-    if position and is_before(run.last, position) then
-      next_cursor = nil
-      break
-    end
-    local is_wanted = all_groups == '1' or (job.group or group) == group
-    local result = is_wanted and change_listed(operation, job, group, force) or 0
-    if type(result) == 'table' then
-      run.left, run.reason = run.left + 1, run.reason or result.err:gsub('^%u+ ', '')
-    else
-      run.changed = run.changed + result
-    end
+  local function change(job)
+    if all_groups == '1' or (job.group or group) == group then count_result(run, change_listed(operation, job, group, force)) end
   end
+  if run.blocked_from or #run.pages > 0 then remove_blocked(run, change) else change_page(run, change, state, group, all_groups) end
   for i = #warnings, PAGE_WARNINGS_MAX + 1, -1 do warnings[i] = nil end
-  run.cursor, run.is_over = next_cursor or '', not next_cursor
   return run.changed > changed_before and 1 or 0, cjson.encode(run)
 end
 

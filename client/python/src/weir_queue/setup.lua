@@ -235,8 +235,13 @@ end
 local function check_waiting_records(name)
   if name == DEFAULT_GROUP or #read_groups(stream) > 1 then return end
   local queued = as_map(call_if_available('XINFO', 'JOBS', stream) or {}).queued or 0
-  local first = queued > 0 and redis.call('XRANGE', stream, '-', '+', 'COUNT', 1)[1]
-  if first and not status_of(stream, name, first[1]).job then
+  local reply = queued > 0 and redis.call('XREAD', 'COUNT', 100, 'MAXSIZE', 1024 * 1024, 'STREAMS', stream, '0-0')
+  local without_record = 0
+  for _, entry in ipairs(reply and reply[1][2] or {}) do
+    if not status_of(stream, name, entry[1]).job then without_record = without_record + 1 end
+  end
+  -- The jobs of `add` have no record in any group.
+  if reply and without_record > redis.call('XLEN', stream) - queued then
     warn('jobs that were submitted for another group will run here, but end as dropped without a result; '
       .. 'submit them with the option `group`, or start this worker first')
   end
