@@ -26,6 +26,17 @@ mod tests {
     use crate::world::disk::SimDisk;
 
     #[test]
+    fn a_write_that_two_chunks_of_a_snapshot_share_is_found() {
+        let disk = SimDisk::new(1);
+        let mut file = disk.open(Path::new("/snapshot"), OpenMode::CreateNew).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
+        let header = [&b"WEIRSNP\n"[..], &[0; 24], b"\x01\0\0\0\0\0\0\0L"].concat();
+        file.write_at(&[&header[..], b"\x02\0\0\0crc1~7\x01\0\0\0crc2~"].concat(), 0).unwrap();
+        file.sync_data().unwrap();
+        assert!(disk.holds_stably(b"~7~") && !disk.holds_stably(b"~8~"));
+    }
+
+    #[test]
     fn a_count_of_a_write_that_is_not_synced_is_seen() {
         let disk = SimDisk::new(1);
         let path = Path::new("/wal");

@@ -205,6 +205,24 @@ impl NameChange {
 }
 
 /// A file that is kept ready to become a part of the log holds nothing that counts.
+/// The data of a snapshot file, whose chunks can split any string. `None` for other files.
+fn snapshot_data(file: &[u8]) -> Option<Vec<u8>> {
+    const LABEL_LENGTH_AT: usize = 32;
+    /// A length, and a checksum or padding.
+    const PREFIX_BYTES: usize = 8;
+    fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+        let length = u32::from_le_bytes(*bytes.first_chunk()?);
+        bytes.get(PREFIX_BYTES..)?.split_at_checked(length as usize)
+    }
+    let (_label, mut rest) = split(file.get(LABEL_LENGTH_AT..).filter(|_| file.starts_with(b"WEIRSNP\n"))?)?;
+    let mut data = Vec::new();
+    while let Some((chunk @ [_, ..], after)) = split(rest) {
+        data.extend_from_slice(chunk);
+        rest = after;
+    }
+    Some(data)
+}
+
 fn is_spare(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("spare-"))
 }
@@ -350,6 +368,9 @@ impl Medium {
                 let mut payloads = Vec::new();
                 super::steps::decode(&lock(inode).stable, &mut payloads);
                 finder.find(&payloads).is_some()
+            }
+            Node::File(inode) if !is_spare(path) => {
+                snapshot_data(&lock(inode).stable).is_some_and(|data| finder.find(&data).is_some())
             }
             _ => false,
         })
