@@ -145,7 +145,8 @@ row("xsettle", -4, WRITE | FAST, ONE, Update, jobs::xsettle).doc(STREAM, REDIS_V
         REDIS_VERSION,
         "O(log N) for each ID and each input returned, N being the job records of the stream",
         "Returns the records of jobs: their states, times, errors and notes.",
-        "key [NOTES] [INPUTS] [FIELDS] <IDS | UNIQUE | DEBOUNCE> count id [id ...]",
+        "key [NOTES] [INPUTS] [FIELDS] \
+         (IDS count id [id ...] | UNIQUE count name [name ...] | DEBOUNCE count name [name ...])",
     ),
     row("xcancel", -5, WRITE | FAST, ONE, Delete, records::xcancel).doc(
         STREAM,
