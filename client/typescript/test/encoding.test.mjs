@@ -24,6 +24,7 @@ class Hidden {
 for (const [value, description] of [
   [Buffer.from("a"), "a Buffer"],
   [new Date(NaN), "an invalid Date"],
+  [new Date(0), "a Date"],
   [new Float32Array(2), "of type Float32Array"],
   [new WeakMap(), "of type WeakMap"],
   [new Set([1]).values(), "of type Set Iterator"],
@@ -41,7 +42,7 @@ for (const [value, description] of [
 }
 
 test("ordinary values cause no warning", () => {
-  const objects = [new Date(), new Point(), Object.create(null), runInNewContext("({})"), Buffer.from("a").toJSON()];
+  const objects = [new URL("a:b"), new Point(), Object.create(null), runInNewContext("({})"), Buffer.from("a").toJSON()];
   assert.deepEqual(warnings(null, { absent: undefined, objects, zero: 0 }), []);
 });
 

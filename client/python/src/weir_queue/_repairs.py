@@ -29,7 +29,7 @@ class Repairs:
     def find(self, sent: Any, got: Any, path: Path = ()) -> Iterator[Repair]:
         """Compares a value with its copy from JSON. The kind "changed" marks what cannot be restored."""
         if type(sent) is not type(got) and is_record(got) and self.classes.get(name_of(type(sent))) is type(sent):
-            adapter = adapter_of(sent.__class__)
+            adapter = adapter_of(self.classes[name_of(type(sent))])
             got = adapter.validate_json(stored := adapter.dump_json(sent, by_alias=True, round_trip=True))
             yield [path, "class", name_of(type(sent)), json.loads(stored)]
         if type(sent) is not type(got) and (is_record(sent) or sent != got):

@@ -530,7 +530,7 @@ function operations.change_all(cursor, operation, state, group, all_groups, forc
     if all_groups == '1' or (job.group or group) == group then count_result(run, change_listed(operation, job, group, force)) end
   end
   if run.blocked_from or #run.pages > 0 then remove_blocked(run, change) else change_page(run, change, state, group, all_groups) end
-  for i = #warnings, PAGE_WARNINGS_MAX + 1, -1 do warnings[i] = nil end
+  while #warnings > PAGE_WARNINGS_MAX do table.remove(warnings) end
   return run.changed > changed_before and 1 or 0, cjson.encode(run)
 end
 
