@@ -42,7 +42,13 @@ for (const [value, description] of [
 }
 
 test("ordinary values cause no warning", () => {
-  const objects = [new URL("a:b"), new Point(), Object.create(null), runInNewContext("({})"), Buffer.from("a").toJSON()];
+  const objects = [
+    new URL("a:b"),
+    new Point(),
+    Object.create(null),
+    runInNewContext("({})"),
+    Buffer.from("a").toJSON(),
+  ];
   assert.deepEqual(warnings(null, { absent: undefined, objects, zero: 0 }), []);
 });
 
