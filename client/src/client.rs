@@ -2,7 +2,7 @@
 
 use crate::call::Limits;
 use crate::command::{Cmd, Repeat, Unit};
-use crate::commands::bounded;
+use crate::duration::bounded;
 use crate::error::Error;
 use crate::io_thread::IoThread;
 use crate::options::Options;

@@ -95,6 +95,7 @@ mod command;
 mod commands;
 mod connection;
 mod contacts;
+mod duration;
 mod entry;
 mod error;
 mod fan_in;

@@ -1,6 +1,6 @@
 //! Client configuration.
 
-use crate::commands::bounded;
+use crate::duration::bounded;
 use crate::observe::Observer;
 use crate::tls::Tls;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::{awaits, millis};
 use crate::arg::ToArg;
 use crate::client::{Call, Client};
 use crate::command::Cmd;
-use crate::commands::bounded;
+use crate::duration::bounded;
 use crate::reply::{Fields, FromValue};
 use crate::{Entry, EntryId, Error};
 use bytes::Bytes;

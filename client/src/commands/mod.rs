@@ -71,11 +71,6 @@ macro_rules! awaits {
 }
 pub(crate) use awaits;
 
-/// Shortens a wait such as `Duration::MAX` to one that can be added to a time, and that the server accepts.
-pub(crate) fn bounded(time: std::time::Duration) -> std::time::Duration {
-    time.min(std::time::Duration::from_secs(365 * 86_400))
-}
-
 /// Converts to milliseconds, rounding up so that a short duration does not become zero.
 pub(crate) fn millis(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).min(i64::MAX as u64)

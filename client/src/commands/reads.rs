@@ -3,7 +3,7 @@
 use super::{awaits, millis};
 use crate::client::{Call, Client};
 use crate::command::Cmd;
-use crate::commands::bounded;
+use crate::duration::bounded;
 use crate::reply::{FromValue, Streams};
 use crate::{Entry, EntryId};
 use std::time::Duration;

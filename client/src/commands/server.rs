@@ -3,7 +3,7 @@
 use crate::arg::ToArg;
 use crate::client::{Call, Client};
 use crate::command::{Cmd, Repeat, Target, Unit};
-use crate::commands::bounded;
+use crate::duration::bounded;
 use crate::error::{Error, ServerError};
 use crate::reply::FromValue;
 use std::time::Duration;

@@ -8,8 +8,8 @@ mod task;
 
 use crate::client::Client;
 use crate::command::{Cmd, Unit};
-use crate::commands::bounded;
 use crate::commands::{Add, Trim};
+use crate::duration::bounded;
 use crate::error::{Error, ServerError};
 use crate::{EntryId, StreamInfo};
 use std::future::Future;

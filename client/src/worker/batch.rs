@@ -2,7 +2,7 @@
 
 use super::delivery::Requests;
 use super::{BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
-use crate::commands::bounded;
+use crate::duration::bounded;
 use crate::{Error, Settle};
 use parking_lot::Mutex;
 use std::fmt::Display;

@@ -15,7 +15,7 @@ pub use delivery::Delivery;
 
 use crate::client::Client;
 use crate::commands::GroupStart;
-use crate::commands::bounded;
+use crate::duration::bounded;
 use crate::error::Error;
 use crate::slot::key_slot;
 use crate::{Entry, EntryId};
