@@ -84,10 +84,13 @@ EXACT = [
     (Sent | Bounced, outcome),
     (Parcel, lambda rng: Parcel(outcome(rng))),
     (Pair, lambda rng: Pair(outcome(rng), patch(rng))),
+    (set[Sent | Bounced | None], lambda rng: {rng.choice([None, outcome(rng)]) for _ in range(rng.randrange(4))}),
+    (frozenset[Parcel], lambda rng: frozenset(Parcel(outcome(rng)) for _ in range(rng.randrange(4)))),
 ]
 LOSSY = [
     (Sent, lambda rng: Urgent(to="ann")),
-    (set[Sent], lambda rng: {Sent(to="ann")}),
+    (set[tuple[Sent]], lambda rng: {(Sent(to="ann"),)}),
+    (set[Sent], lambda rng: {Urgent(to="ann")} if rng.randrange(2) else set()),
     (str | UUID, lambda rng: rng.choice(["x", UUID(int=7)])),
     (object, lambda rng: rng.choice([[1], (1,), {1: 2}, UUID(int=7)])),
     (Login, lambda rng: Login(user="ann", password="hunter2")),
@@ -121,7 +124,9 @@ def describe(value):
         )
     if dataclasses.is_dataclass(value):
         return type(value), describe(vars(value))
-    if isinstance(value, list | tuple | set | deque | dict):
+    if isinstance(value, set | frozenset):
+        return type(value), sorted(map(describe, value), key=repr)
+    if isinstance(value, list | tuple | deque | dict):
         return type(value), [describe(each) for each in (value.items() if isinstance(value, dict) else value)]
     return type(value), value
 
@@ -158,7 +163,9 @@ def test_a_value_arrives_equal_or_with_a_warning(send, leaves, caplog):
         assert is_equal != bool(caplog.records) and (is_equal or leaves is LOSSY), (seed, value, arrived)
         assert "hunter2" not in everything
         # Release 0.1.4 stores and reads this document.
-        assert json.loads(document) == json.loads(TypeAdapter(hint).dump_json(value, by_alias=True, round_trip=True))
+        adapter = TypeAdapter(hint)
+        released = adapter.dump_json(adapter.validate_python(value), by_alias=True, round_trip=True)
+        assert json.loads(document) == json.loads(released)
 
 
 @pytest.mark.parametrize("send", [as_argument, as_result])
@@ -167,6 +174,14 @@ def test_a_secret_that_was_not_stored_cannot_be_used(send, caplog):
     assert "at .password is a secret" in caplog.text and "***" in repr(arrived)
     with pytest.raises(ValueError, match="was not stored"):
         arrived.password.get_secret_value()
+
+
+def test_the_repairs_of_a_set_store_no_excluded_member(caplog):
+    class Outbox(BaseModel):
+        drafts: set[Sent] = Field(set(), exclude=True)
+
+    assert "hunter2" not in as_argument(Outbox, Outbox(drafts={Sent(to="hunter2")}))[2]
+    assert "at .drafts changes" in caplog.text
 
 
 def test_a_job_can_name_only_the_classes_of_its_annotation():

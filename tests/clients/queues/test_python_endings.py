@@ -89,6 +89,20 @@ def test_a_program_can_spawn_its_own_children(app, queue, guard, status):
     worker = app.spawn([sys.executable, "program.py"]).finish(status)
     assert len(worker.events("import")) == 2
     assert "call run under" in worker.log if status else len(worker.events("job")) == 1
+    assert "on_start" not in worker.log
+
+
+def test_a_spawned_child_tells_queues_of_the_same_name_apart(app, queue):
+    source = """
+    Queue(URL.removesuffix("/1") + "/2", NAME).worker(lambda job: emit("other"))
+    q.worker(lambda job: emit("own"), processes=1, start_method="spawn")
+    if __name__ == "__main__":
+        q.run(drain=True)
+    """
+    write(app, source)
+    queue.add(1)
+    worker = app.spawn([sys.executable, "program.py"]).finish()
+    assert (len(worker.events("own")), worker.events("other")) == (1, [])
 
 
 def test_a_cancelled_thread_that_keeps_computing_slows_the_timeouts_of_other_jobs(app, queue):
@@ -96,7 +110,7 @@ def test_a_cancelled_thread_that_keeps_computing_slows_the_timeouts_of_other_job
     from weir_queue._runaways import Runaways
 
     count, rivals = Runaways.count, threading.Event()
-    Runaways.count = lambda self: (found := count(self)) and (rivals.set() or 1000 * found)
+    Runaways.count = lambda *each: (found := count(*each)) and (rivals.set() or 1000 * found)
 
     @q.worker(attempts=1)
     def handle(job):
@@ -107,6 +121,32 @@ def test_a_cancelled_thread_that_keeps_computing_slows_the_timeouts_of_other_job
     queue.add_many([NewJob("loop", timeout="50ms"), NewJob("wait"), NewJob("slow", timeout="100ms")])
     worker = start(app, source, "--drain")
     assert worker.summary() == {"done": 2, "failed": 1} and "keeps computing" in worker.log
+
+
+@pytest.mark.parametrize("timeout", ["'50ms'", None])
+def test_an_endless_loop_slows_the_timeouts_of_other_queues_even_if_it_has_none(app, queue, timeout):
+    source = f"""
+    from weir_queue import _leases, _runaways
+
+    _leases.LONG_SECONDS, count, rivals = 0.1, _runaways.Runaways.count, threading.Event()
+    _runaways.Runaways.count = lambda *each: (found := count(*each)) and (rivals.set() or 1000 * found)
+
+    @(other := Queue(URL, NAME + ":2")).worker(attempts=1, timeout={timeout})
+    def loop(job):
+        while True:
+            pass
+
+    @q.worker(attempts=1)
+    def handle(job):
+        rivals.wait(20) if job.data == "wait" else time.sleep(0.5)
+
+    other.add(1)
+    """
+    queue.submit("wait", timeout="1m")
+    job = queue.submit("slow", timeout="100ms")
+    worker = start(app, source)
+    job.result("60s")
+    assert "keeps computing" in worker.log
 
 
 def test_a_child_gets_none_of_the_parents_thread_local_state_and_finalizes_none(app, queue):
@@ -239,8 +279,17 @@ def test_a_job_that_is_added_inside_a_transaction_causes_one_warning_unless_on_c
         deferring = Queue(URL, NAME, on_commit=True)
         deferring.cancel(deferring.add(7, delay="1h"))
         deferring.submit(8).cancel()
+        ids = [deferring.add(9), deferring.add(10, id="ten")]
+    for change in (q.remove, q.retry, q.cancel):
+        for each in ids:
+            try:
+                change(each)
+            except ValueError as error:
+                emit("refused", text=str(error))
     """
     write(app, source)
-    before, _, after = app.spawn([sys.executable, "program.py"]).finish().log.partition("first")
+    program = app.spawn([sys.executable, "program.py"]).finish()
+    before, _, after = program.log.partition("first")
+    assert ["use submit" in each["text"] for each in program.events("refused")] == [True] * 6
     assert (before, after.count("set on_commit=True")) == ("", 1)
-    assert [job.data for job in queue.jobs("waiting")] == [1, 2, 3, 4, 5, 6] and not queue.counts().scheduled
+    assert [job.data for job in queue.jobs("waiting")] == [1, 2, 3, 4, 5, 6, 9, 10] and not queue.counts().scheduled

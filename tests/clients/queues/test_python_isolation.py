@@ -167,7 +167,7 @@ def test_children_are_replaced_and_each_runs_the_hooks(app, queue, limit: str, c
 
 def test_a_child_that_cannot_start_stops_the_worker_and_costs_no_attempt(app, queue) -> None:
     queue.add(1)
-    assert "ZeroDivisionError" in start(app, "q.on_start(lambda: 1 / 0); q.worker(print, processes=2)").finish(1).log
+    assert "check on_start: ZeroDivisionError" in start(app, "q.on_start(lambda: 1 / 0); q.worker(print, processes=2)").finish(1).log
     assert queue.counts().waiting == 1
 
 

@@ -6,7 +6,7 @@ from datetime import UTC, date, datetime
 
 import pydantic
 import pytest
-from weir_queue import AsyncQueue, JobFailed, NewJob, ServerError, current_job
+from weir_queue import AsyncQueue, JobFailed, NewJob, Queue, ServerError, current_job
 from weir_queue._group import Group
 
 
@@ -96,3 +96,44 @@ def test_a_job_can_wait_until_a_date(queue) -> None:
     assert queue.submit(3, delay=due.replace(year=2001), expires="1h").status().state == "waiting"
     with pytest.raises(ValueError, match="time zone"):
         queue.add(4, delay=due.replace(tzinfo=None))
+
+
+@pytest.mark.parametrize(("padding", "is_kept"), [(0, True), (1_030_000, False)])
+def test_a_large_result_keeps_its_unset_fields_or_its_reader_is_told(queue, caplog, padding, is_kept) -> None:
+    count = 25_000 if is_kept else 1
+
+    @queue.task
+    def report() -> list[Sent]:
+        return [Sent(to="a" * padding)] * count
+
+    job = report.submit()
+    queue.run(drain=True)
+    caplog.clear()
+    assert [each.model_fields_set == {"to"} for each in job.result()] == [is_kept] * count
+    assert ("too large to keep" in caplog.text) != is_kept
+
+
+def test_a_record_follows_the_programs_worker_and_not_an_abandoned_group(url, queue) -> None:
+    with Queue(url, queue.name) as earlier:
+        earlier.worker(print, group="abandoned")
+        earlier.run(drain=True)
+    queue.worker(lambda job: "sent", group="mail")
+    job = queue.submit(1)
+    queue.run(drain=True)
+    assert job.result("0s") == "sent"
+
+
+def test_a_submission_in_a_handler_does_not_block_the_event_loop(queue, monkeypatch) -> None:
+    monkeypatch.setattr("weir_queue._default_group.TRUST_SECONDS", 0)
+    threads, call = [], queue._stream.call
+
+    @queue.worker(group="mail")
+    async def handle(job):
+        if job.data:
+            with monkeypatch.context() as patch:
+                patch.setattr(queue._stream, "call", lambda *each: threads.append(threading.current_thread()) or call(*each))
+                return job.submit(queue, False).id
+
+    first = queue.submit(True)
+    queue.run(drain=True)
+    assert threading.main_thread() not in threads and queue.job(first.result()).status().state == "done"

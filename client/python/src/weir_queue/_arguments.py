@@ -7,7 +7,7 @@ from typing import Any
 
 from ._codec import Codec, Stored, signature_of
 from ._entry import Repairable
-from ._json import encode_data, encode_json
+from ._json import decode_repairs, encode_data, encode_json
 
 
 class Arguments:
@@ -103,4 +103,6 @@ class Returns:
         return document, encode_json(repairs) if repairs else None
 
     def load(self, document: bytes, repairs: bytes | None) -> object:
-        return self.codec.load(Stored(document, json.loads(repairs or "[]"))) if self.codec else json.loads(document)
+        return (
+            self.codec.load(Stored(document, decode_repairs(repairs or b"[]"))) if self.codec else json.loads(document)
+        )

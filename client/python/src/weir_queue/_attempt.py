@@ -1,5 +1,6 @@
 """A job that a worker holds, and the result that it reports."""
 
+import logging
 import math
 import os
 import random
@@ -102,6 +103,10 @@ class Attempt:
     """Whether the worker has given it its result, because the handler could not."""
     thread: int | None = None
     """The thread in which its handler runs, if that is a plain function."""
+    long_at: float = math.inf
+    """When a plain function without a timeout counts as having run for long."""
+    is_watched: bool = False
+    """Whether `Runaways` samples its thread."""
     turn: int = 0
     started_at: float = 0
     """When it left the buffer."""
@@ -212,10 +217,17 @@ def log_failure(title: str, job: Job[Any], error: BaseException | None) -> None:
 
 
 def log_death(title: str, job: Job[Any], error: BaseException | None = None) -> None:
-    # From version 3 on, Sentry ignores log records by default. Otherwise it recognizes the record as a duplicate.
-    if error is not None and (capture := getattr(sys.modules.get("sentry_sdk"), "capture_exception", None)):
+    """Error trackers make an event of each error in the log, so a job gets only one."""
+    if error is not None and not job._is_logged_by_handler:
+        report_to_sentry(error)
+    level = logging.WARNING if job._is_logged_by_handler else logging.ERROR
+    log.log(level, "%s: giving up on %r; `weir dlq list` shows dead jobs", title, job, exc_info=error)
+
+
+def report_to_sentry(error: BaseException) -> None:
+    """From version 3 on, Sentry ignores log records by default. Otherwise it drops those of this error in this context."""
+    if capture := getattr(sys.modules.get("sentry_sdk"), "capture_exception", None):
         capture(error)
-    log.error("%s: giving up on %r; `weir dlq list` shows dead jobs", title, job, exc_info=error)
 
 
 def is_final(job: Job[Any], result: Result, error: BaseException | None) -> bool:

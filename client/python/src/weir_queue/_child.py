@@ -6,9 +6,7 @@ receives the indexes of the cancelled jobs. Once all are cancelled, it interrupt
 """
 
 import asyncio
-import concurrent.futures
 import contextlib
-import contextvars
 import math
 import os
 import queue
@@ -60,21 +58,8 @@ def serve_parent(definition: Definition, run: Sequence[Definition], pipe: Connec
     os.register_at_fork(after_in_child=pipe.close)
     _django.leave_parent()
     main = None if all(each.is_async for each in definition.handlers) else MainThread()
-
-    def run_event_loop() -> None:
-        with contextlib.suppress(EOFError, ConnectionError):  # The parent is gone.
-            run_loop(serve(definition, run, pipe, main))
-
-    if main:
-        # The loop keeps running beside a plain handler, which may also start one of its own.
-        ended = concurrent.futures.ThreadPoolExecutor(1, "weir_loop").submit(
-            contextvars.copy_context().run, run_event_loop
-        )
-        ended.add_done_callback(lambda _: main.stop())
-        main.serve()
-        ended.result()
-    else:
-        run_event_loop()
+    with contextlib.suppress(EOFError, ConnectionError):  # The parent is gone.
+        (main.run if main else run_loop)(serve(definition, run, pipe, main))
     flush_spans()
     # A forked process does not run the exit function that would do this.
     if flush_events := getattr(sys.modules.get("sentry_sdk"), "flush", None):
@@ -87,7 +72,7 @@ async def serve(definition: Definition, run: Sequence[Definition], pipe: Connect
         try:
             await stack.enter_async_context(definition.hooks.started(main))
         except Exception as error:  # noqa: BLE001 - The parent raises it.
-            pipe.send(describe(error))
+            pipe.send(f"check on_start: {describe(error)}")
             return
         session = Session(definition, stack.enter_context(Loop()), pipe, main)
         await Threads("weir_child").call(session.run_jobs, run)
@@ -152,7 +137,8 @@ class Session:
         if all(each.job._is_cancelled() for each in lead.members):
             if self.main and (lead.thread or not lead.needs_loop):
                 self.main.interrupt()
-            else:
+            # A plain handler may be about to return a coroutine.
+            if not (self.main and lead.thread and lead.needs_loop):
                 self.executor.loop.cancel(lead)
 
 

@@ -52,7 +52,7 @@ class Children:
     def is_held_up(self, attempt: Attempt) -> bool:
         return False
 
-    def rivals(self) -> int:
+    def rivals(self, has_timeouts: bool) -> int:
         return 0
 
     def close(self) -> None:
@@ -73,7 +73,7 @@ class Children:
                 ending = self._use(child)
                 early_ends = early_ends + 1 if ending else 0
                 if early_ends >= EARLY_ENDS_MAX:
-                    raise self._start_error(f"it {ending}")
+                    raise self._start_error(f"check on_start: it {ending}")
                 if self.definition.stop_requested and self.inbox.empty():
                     break
         except Exception as error:  # noqa: BLE001
@@ -90,7 +90,7 @@ class Children:
                 log.warning("%s: %r failed: %s", self.definition.title, attempt.job, result.error)
 
     def _start_error(self, cause: str) -> QueueError:
-        return QueueError(f"{self.definition.title}: a child process failed to start; check on_start: {cause}")
+        return QueueError(f"{self.definition.title}: a child process failed to start; {cause}")
 
     def _await_start(self, child: Child) -> None:
         try:
@@ -98,7 +98,8 @@ class Children:
                 log.warning("%s: the child process %d has not finished on_start yet", self.definition.title, child.pid)
             error = child.pipe.recv()
         except (EOFError, OSError):
-            error = f"it {describe_exit(self.forks.end(child))}"
+            steps = "the program's imports and on_start" if self.definition.start_method == "spawn" else "on_start"
+            error = f"check {steps}: it {describe_exit(self.forks.end(child))}"
         if error:
             raise self._start_error(error)
         self.ready.add(child)

@@ -67,15 +67,18 @@ class Codec:
     def _warn_of_changes(self, repairs: list[Any]) -> None:
         from ._repairs import SECRET_ADVICE
 
+        changes = {
+            "changed": "changes on its way through JSON; check its annotation",
+            "secret": f"is a secret, which is not stored; {SECRET_ADVICE}",
+            "omitted": "was too large to keep its unset fields and classes; return a reference",
+        }
         for path, kind, *_ in repairs:
-            if kind not in ("changed", "secret") or len(self.warned) >= WARNINGS_MAX:
+            if kind not in changes or len(self.warned) >= WARNINGS_MAX:
                 continue
             place = "".join("[*]" if isinstance(step, int) else f".{json.dumps(step)[1:-1]:.100}" for step in path)
             if place not in self.warned:
                 self.warned.add(place)
-                change = "changes on its way through JSON; check its annotation"
-                change = f"is a secret, which is not stored; {SECRET_ADVICE}" if kind == "secret" else change
-                log.warning("%s%s %s", self.title, place and f" at {place}", change)
+                log.warning("%s%s %s", self.title, place and f" at {place}", changes[kind])
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:

@@ -3,27 +3,30 @@
 import dataclasses
 import functools
 import json
+import logging
 import os
 import socket
+import sys
 from datetime import UTC, datetime
 from importlib import import_module
 from typing import Any
 
+from django.dispatch import Signal
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
+from django.tasks import signals as django_signals
 from django.tasks.backends.base import BaseTaskBackend
-from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
 from . import _django
-from ._attempt import result_of
+from ._attempt import report_to_sentry, result_of
 from ._codec import signature_of
 from ._django_results import decode_result, encode_attempts, encode_error, find_task, update
 from ._handle import JobHandle
 from ._job import Job
 from ._json import encode_json
 from ._options import Handler
-from ._status import JobStatus
+from ._status import JobFailed, JobStatus
 
 CHECKED = "checked"
 """Whether the arguments fit the task in the program that has enqueued it."""
@@ -54,8 +57,33 @@ class TaskRunner(Handler):
         job._decode()
         task = find_task(job.name or "(no name)", job.data, self.backend.alias, job._stream.name)
         ended = dataclasses.replace(status_of(job), state="dead", error=error, ended=datetime.now(UTC))
+        result = decode_result(task, job.data, ended)
         with _django.job_scope(may_keep=False):
-            task_finished.send_robust(type(self.backend), task_result=decode_result(task, job.data, ended))
+            try:
+                raise JobFailed(ended)
+            except JobFailed as failure:
+                announce_failure(self.backend, job, result, failure)
+
+
+def signals(name: str) -> list[Signal]:
+    """The backport `django_tasks` has its own signals, but its decorator makes Django's tasks, so all tasks send both."""
+    modules = django_signals, sys.modules.get("django_tasks.signals")
+    return [signal for module in modules if (signal := getattr(module, name, None))]
+
+
+def announce(name: str, backend: BaseTaskBackend, result: "TaskResult[..., Any]") -> None:
+    for signal in signals(name):
+        signal.send_robust(type(backend), task_result=result)
+
+
+def announce_failure(
+    backend: BaseTaskBackend, job: Job[Any], result: "TaskResult[..., Any]", error: BaseException
+) -> None:
+    """Django's receiver logs the exception that is being handled, so call this in the `except` block of `error`."""
+    if logging.getLogger("django.tasks").isEnabledFor(logging.ERROR):
+        job._is_logged_by_handler = True
+        report_to_sentry(error)
+    announce("task_finished", backend, result)
 
 
 def fits(task: "Task[..., Any]", args: Any, kwargs: Any) -> bool:
@@ -75,7 +103,7 @@ def status_of(job: Job[Any]) -> JobStatus[Any]:
 
 def run_task(backend: BaseTaskBackend, job: Job[Any]) -> object:
     result = start(backend, job)
-    task_started.send_robust(type(backend), task_result=result)
+    announce("task_started", backend, result)
     context = [TaskContext(task_result=result)] if result.task.takes_context else []
     try:
         value = storable(job, result.task.call(*context, *result.args, **result.kwargs))
@@ -86,11 +114,13 @@ def run_task(backend: BaseTaskBackend, job: Job[Any]) -> object:
         if action != "SILENT":
             result.errors.append(encode_error(error))
         if action == "FATAL" or (action == "FAIL" and job.is_last_attempt):
-            finish(backend, job, result, TaskResultStatus.FAILED)
+            update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
+            announce_failure(backend, job, result, error)
         job._note("attempts", encode_attempts(result))
         raise
-    update(result, _return_value=value)
-    finish(backend, job, result, TaskResultStatus.SUCCESSFUL)
+    if not job.cancelled.is_set():
+        update(result, _return_value=value, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
+        announce("task_finished", backend, result)
     return value
 
 
@@ -106,9 +136,3 @@ def storable(job: Job[Any], value: object) -> object:
     """Fails before `task_finished` can report a success."""
     job._keep_result(value, lambda value: (encode_json(normalize_json(value)), None))
     return json.loads(job._result or b"null")
-
-
-def finish(backend: BaseTaskBackend, job: Job[Any], result: "TaskResult[..., Any]", status: TaskResultStatus) -> None:
-    if not job.cancelled.is_set():
-        update(result, status=status, finished_at=timezone.now())
-        task_finished.send_robust(type(backend), task_result=result)

@@ -18,7 +18,7 @@ from ._inputs import has_inputs, load_inputs
 from ._job import RetryAfter
 from ._loop import Loop
 from ._options import Definition, Handler
-from ._runaways import Runaways
+from ._runaways import runaways
 from ._threads import Threads, outlast
 
 # A cancelled handler in a child process has this long to clean up.
@@ -38,8 +38,8 @@ class Executor(Protocol):
     def is_held_up(self, attempt: Attempt) -> bool:
         """Whether another handler keeps this one from running. That time does not count toward its timeout."""
 
-    def rivals(self) -> int:
-        """The number of cancelled handlers that keep computing. Timeouts run slower by as much as those slow a job down."""
+    def rivals(self, has_timeouts: bool) -> int:
+        """The number of handlers that keep computing. Timeouts run slower by as much as those slow a job down."""
 
     def close(self) -> None: ...
 
@@ -57,7 +57,7 @@ class LocalExecutor:
         threads: Threads | None = None,
     ) -> None:
         self.definition, self.loop, self.on_end = definition, loop, on_end
-        self.context, self.runaways = contextvars.copy_context(), Runaways(definition.title)
+        self.context = contextvars.copy_context()
         self.threads = threads or Threads(definition.title, self._close_connections)
         self.layers = list(definition.middleware)
         self.loop_layers = max((index + 1 for index, layer in enumerate(self.layers) if layer.is_async), default=0)
@@ -81,17 +81,18 @@ class LocalExecutor:
                 call = functools.partial(self.context.copy().run, self._run, attempt, handler)
                 self.threads.submit(call, functools.partial(self.on_end, attempt))
         if on_loop:
+            self.threads.recall_loop()
             self.loop.call_soon(functools.partial(self._create_tasks, on_loop), self.context)
 
     def cancel(self, attempt: Attempt) -> None:
         self.loop.cancel(attempt)
-        self.runaways.watch(attempt)
+        runaways.watch(attempt)
 
     def is_held_up(self, attempt: Attempt) -> bool:
         return self.loop.is_held_up(attempt)
 
-    def rivals(self) -> int:
-        return self.runaways.count()
+    def rivals(self, has_timeouts: bool) -> int:
+        return runaways.count(has_timeouts)
 
     def close(self) -> None:
         self.threads.close()
@@ -160,7 +161,7 @@ class LocalExecutor:
         try:
             result = function(argument)
         finally:
-            self.runaways.leave(attempt)
+            runaways.leave(attempt)
         return self._resolve(attempt, result)
 
     def _resolve(self, attempt: Attempt, result: object) -> object:
@@ -168,7 +169,7 @@ class LocalExecutor:
         if result is None or not inspect.isawaitable(result):
             return result
         attempt.needs_loop = True
-        value, error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
+        value, error = self.threads.run_on_loop(self._await(attempt, result), self.loop.loop)
         try:
             if error is not None:
                 raise error

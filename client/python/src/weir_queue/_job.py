@@ -15,7 +15,7 @@ from ._context import current
 from ._entry import BYTES_MAX, JobOptions, SubmitOptions, T, encode_job, size_of
 from ._errors import QueueError
 from ._handle import JobHandle
-from ._json import CHANGED, encode_json
+from ._json import OMITTED, compress_repairs, encode_json
 from ._status import JobStatus
 from ._stream import Stream
 from ._submission import INPUTS_MAX, Submission, encode_submission
@@ -108,6 +108,8 @@ class Job(Generic[T]):
         self._repairs: bytes | None = None
         self._is_reported = False
         """Whether the error that ends the job is logged as such."""
+        self._is_logged_by_handler = False
+        """Whether Django logs that error."""
         self.id = text(reply["id"])
         """The ID of the stream entry. It is the same for all attempts."""
         self.record_id = text(reply["job"]) if "job" in reply else None
@@ -195,9 +197,10 @@ class Job(Generic[T]):
             raise Fatal(f"the result cannot be stored as JSON; return other data: {error}") from None
         if len(result) > RESULT_BYTES_MAX:
             raise Fatal("a job's result is limited to 1 MiB; store it elsewhere and return a reference to it")
-        if repairs and len(result) + len(repairs) > RESULT_BYTES_MAX - NOTES_MARGIN:
+        room = RESULT_BYTES_MAX - NOTES_MARGIN - len(result)
+        if repairs and len(repairs) > room and len(repairs := compress_repairs(repairs)) > room:
             log.warning("the result of %r is too large to keep its unset fields and classes; return a reference", self)
-            repairs = encode_json(CHANGED) if len(result) < RESULT_BYTES_MAX - NOTES_MARGIN else None
+            repairs = encode_json(OMITTED)
         self._result, self._repairs = None if result == b"null" else result, repairs
 
     def _prepare(self, queue: Destination[U], method: str) -> Stream:

@@ -1,14 +1,20 @@
 """Encodes a job's data or result, and warns about the values that their reader will not get back as they were."""
 
+import base64
 import json
+import zlib
 from collections import defaultdict
 from collections.abc import Iterator
+from typing import Any
 
 from ._connection import log
 
 CONTAINERS = (dict, list, tuple)
 CHANGED = [[(), "changed"]]
 """The repairs of a value that differs in ways that are not recorded."""
+OMITTED = [[(), "omitted"]]
+"""Replaces repairs that are too large to store."""
+REPAIRS_BYTES_MAX = 64 << 20
 # Keys that differ from job to job would otherwise give endless new paths.
 WARNINGS_PER_KIND_MAX = 20
 
@@ -27,6 +33,20 @@ def encode_data(queue: str, data: object, root: str = "data") -> bytes:
 def encode_json(value: object) -> bytes:
     document = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
     return document.encode(errors="backslashreplace")
+
+
+def compress_repairs(repairs: bytes) -> bytes:
+    """Returns a JSON string. The repairs of a long list repeat themselves."""
+    return b'"%s"' % base64.b64encode(zlib.compress(repairs)) if len(repairs) <= REPAIRS_BYTES_MAX else repairs
+
+
+def decode_repairs(stored: bytes) -> Any:
+    if not isinstance(repairs := json.loads(stored), str):
+        return repairs
+    try:
+        return json.loads(zlib.decompressobj().decompress(base64.b64decode(repairs), REPAIRS_BYTES_MAX))
+    except zlib.error as error:
+        raise ValueError(f"its repairs are malformed: {error}") from None
 
 
 def changes(data: object, root: str = "data") -> Iterator[tuple[str, str]]:

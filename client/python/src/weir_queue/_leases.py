@@ -1,5 +1,6 @@
 """Renews leases, and cancels the attempts that lose theirs or exceed their timeout."""
 
+import math
 import time
 from collections.abc import Sequence
 
@@ -8,11 +9,14 @@ from ._connection import SOCKET_SECONDS, as_map, log
 from ._executor import KILL_SECONDS, Executor
 from ._group import Group, accepted
 from ._held import TICK_SECONDS, HeldJobs
+from ._runaways import runaways
 
 # Frequent renewals notice a lost lease early, and survive an operator who shortens it.
 RENEW_SECONDS = 1.0
 # After a longer gap between two checks, the worker was idle.
 TICK_SECONDS_MAX = 0.25
+# After this time, a handler without a timeout may be in an endless loop.
+LONG_SECONDS = 5
 TAKEN_BACK = Result("FAIL", "LeaseLost: the server has taken the job back")
 
 
@@ -44,10 +48,15 @@ class Leases:
 
     def watch(self) -> None:
         self.held.tick()
-        now, rivals = time.monotonic(), self.executor.rivals()
+        now, attempts = time.monotonic(), self.held.snapshot()
+        rivals = self.executor.rivals(any(each.timeout_at < math.inf for each in attempts))
         lost_seconds = min(now - self.watched_at, TICK_SECONDS_MAX) * rivals / (rivals + 1)
         self.watched_at = now
-        for attempt in self.held.snapshot():
+        for attempt in attempts:
+            if attempt.thread and attempt.timeout == math.inf:
+                attempt.long_at = min(attempt.long_at, now + LONG_SECONDS)
+                if now >= attempt.long_at:
+                    runaways.watch(attempt)
             if rivals:
                 attempt.timeout_at += lost_seconds
             if self.executor.is_held_up(attempt.lead):

@@ -8,9 +8,11 @@ from ._listing import JobInfo, JobState, Schedule, decode_job
 from ._scripts import MANAGE, MANAGE_WITH_REPLAY
 from ._stream import Stream
 from ._threads import in_thread
+from ._transactions import checked_id
 from ._units import integer, label
 
 LIMIT_MAX = 10_000
+PAGE_CHANGES_MAX = 100
 IdleState: TypeAlias = Literal["waiting", "retrying", "scheduled", "dead"]
 
 
@@ -128,12 +130,31 @@ def read_pause(stream: Stream, group: str, key: str | int | None) -> bool:
 def change_all(stream: Stream, operation: str, state: str, group: str | None, force: bool) -> int:
     if state not in (states := ("dead", "retrying") if operation == "retry" else get_args(IdleState)):
         raise ValueError(f"{operation}_all takes one of the states {', '.join(states)}; got {state!r}")
+    if state == "scheduled":
+        return remove_scheduled(stream, group, force)
     script, cursor = MANAGE_WITH_REPLAY if operation == "retry" else MANAGE, b""
     arguments = operation, state, group_name(group), int(group is None), int(force is True)
     while True:
         count, cursor = stream.change(script, "change_all", cursor, *arguments)
         if not cursor:
             return int(count)
+
+
+def remove_scheduled(stream: Stream, group: str | None, force: bool) -> int:
+    """A timer does not tell when it was added, so all jobs are listed before the first is removed."""
+    arguments = group_name(group), int(group is None), int(force is True)
+    blocked, delayed, cursor = list[bytes](), list[bytes](), b""
+    while True:
+        (more_blocked, more_delayed), cursor = stream.read("scheduled_names", cursor)
+        blocked += more_blocked
+        delayed += more_delayed
+        if not cursor:
+            break
+    # Removing an input would release its dependents, so the blocked jobs go first, and the newest first.
+    names = blocked[::-1] + delayed
+    for start in range(0, len(names), PAGE_CHANGES_MAX):
+        _, cursor = stream.change(MANAGE, "remove_named", cursor, *arguments, *names[start : start + PAGE_CHANGES_MAX])
+    return int(stream.read("remove_named", cursor, *arguments)[0])
 
 
 def list_jobs(stream: Stream, state: JobState, group: str | None, limit: int, after: str | None) -> list[JobInfo[Any]]:
@@ -164,7 +185,7 @@ def change_job(stream: Stream, operation: str, job: str | int | JobInfo[Any], gr
         cursor, group = job.cursor.encode(), job.group if group is None else group
         job = job.id
     script = MANAGE_WITH_REPLAY if operation == "retry" else MANAGE
-    arguments = label("id", job), group_name(group), force
+    arguments = checked_id(job), group_name(group), force
     while True:
         result, cursor = stream.change(script, operation, cursor, *arguments)
         if not cursor:

@@ -31,7 +31,7 @@ from ._submission import Submission
 from ._tasks import AsyncTask, P, Task, TaskHandler, TaskOptions
 from ._threads import in_thread
 from ._tracing import producer_span
-from ._transactions import OnCommit
+from ._transactions import PLACEHOLDER, OnCommit, checked_id
 from ._units import Duration, label
 from ._worker import Summary
 
@@ -225,7 +225,7 @@ class Queue(BaseQueue[T], Management[T]):
         """Connects on first use. While no node is available, a request is retried for `timeout`.
 
         With `on_commit`, jobs that are added inside a transaction of Django are sent when that commits. `add` then
-        returns the job's `id` option or a generated one, and `merged` is always false. Cancellations wait too.
+        returns a placeholder instead of an entry ID, and `merged` is always false. Cancellations wait too.
         """
         super().__init__(url, name, timeout=timeout)
         self._on_commit = OnCommit(self.name, on_commit)
@@ -273,12 +273,15 @@ class Queue(BaseQueue[T], Management[T]):
         """Adds jobs in order, in transactions of up to 1,000. If one job is invalid, none is added."""
         with producer_span("send", self.name) as ids:
             send = functools.partial(self._stream.add, additions := self._encode(jobs))
-            ids += [each.id for each in additions] if self._on_commit.defers(send) else send()
+            if self._on_commit.defers(send):
+                ids += [each.id if each.is_delayed else PLACEHOLDER + each.id for each in additions]
+            else:
+                ids += send()
         return ids
 
     def cancel(self, id: str | int) -> bool:
         """Removes a delayed job of `add` that is not due yet, and returns whether it was found. See also `job`."""
-        cancel = functools.partial(self._stream.cancel, "job", label("id", id))
+        cancel = functools.partial(self._stream.cancel, "job", checked_id(id))
         return self._stream.defers(cancel) or cancel()
 
     def schedule(self, id: str, data: T, **options: Unpack[ScheduleOptions]) -> None:
@@ -351,7 +354,7 @@ class AsyncQueue(BaseQueue[T], AsyncManagement[T]):
 
     async def cancel(self, id: str | int) -> bool:
         """See `Queue.cancel`."""
-        return await in_thread(self._stream.cancel, "job", id)
+        return await in_thread(self._stream.cancel, "job", checked_id(id))
 
     async def schedule(self, id: str, data: T, **options: Unpack[ScheduleOptions]) -> None:
         """See `Queue.schedule`."""

@@ -10,6 +10,7 @@ import json
 import sys
 from collections import deque
 from collections.abc import Iterable, Iterator
+from collections.abc import Set as AbstractSet
 from typing import Any, TypeAlias
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr, TypeAdapter
@@ -29,13 +30,16 @@ class Repairs:
     def find(self, sent: Any, got: Any, path: Path = ()) -> Iterator[Repair]:
         """Compares a value with its copy from JSON. The kind "changed" marks what cannot be restored."""
         if type(sent) is not type(got) and is_record(got) and self.classes.get(name_of(type(sent))) is type(sent):
-            adapter = adapter_of(self.classes[name_of(type(sent))])
-            got = adapter.validate_json(stored := adapter.dump_json(sent, by_alias=True, round_trip=True))
+            got = adapter_of(self.classes[name_of(type(sent))]).validate_json(stored := dump_record(sent))
             yield [path, "class", name_of(type(sent)), json.loads(stored)]
         if type(sent) is not type(got) and (is_record(sent) or sent != got):
             yield [path, "changed"]
+        elif isinstance(sent, set | frozenset):
+            if sent != got or self._differ_in_members(sent, got):
+                members = self._store_members(sent, got)
+                yield [path, "members", *members] if members else [path, "changed"]
         elif (items := items_of(sent)) is None:
-            if sent != got or (isinstance(sent, set | frozenset) and self._differ_in_members(sent, got)):
+            if sent != got:
                 yield [path, "secret" if isinstance(sent, SECRETS) else "changed"]
         elif (others := items_of(got) or {}).keys() != items.keys():
             yield [path, "changed"]
@@ -49,9 +53,30 @@ class Repairs:
                     yield from self.find(item, others[step], (*path, step))
 
     def _differ_in_members(self, sent: Iterable[Any], got: Iterable[Any]) -> bool:
-        """The members of a set have no position, so they cannot be repaired."""
         equals = {each: each for each in got}
         return any(any(self.find(each, equals[each])) for each in sent)
+
+    def _store_members(self, sent: AbstractSet[Any], got: AbstractSet[Any]) -> list[Any] | None:
+        """The members of a set have no position, so each model or dataclass is stored again, with its class and repairs.
+
+        Returns None unless that restores the set.
+        """
+        records, copies = ({each for each in members if is_record(each)} for members in (sent, got))
+        if sent - records != got - copies or self._differ_in_members(sent - records, got - copies):
+            return None
+        # A serializer may have kept something out of the job.
+        if not records <= copies and set(map(dump_record, records)) != set(map(dump_record, copies)):
+            return None
+        members = []
+        for record in records:
+            if self.classes.get(name := name_of(type(record))) is not type(record):
+                return None
+            document = dump_record(record)
+            repairs = list(self.find(record, adapter_of(self.classes[name]).validate_json(document)))
+            if any(kind in ("changed", "secret") for _, kind, *_ in repairs):
+                return None
+            members.append([name, json.loads(document), repairs])
+        return members
 
     def apply(self, value: Any, repairs: list[Repair], depth: int = 0) -> Any:
         """A value's own repairs precede those of its items."""
@@ -72,6 +97,9 @@ class Repairs:
             if arguments[0] not in self.classes:
                 raise ValueError(f"it holds a {arguments[0]}, which the annotation lacks")
             return adapter_of(self.classes[arguments[0]]).validate_json(json.dumps(arguments[1]))
+        if kind == "members" and isinstance(value, set | frozenset):
+            records = [self.apply(self._restore(None, "class", member), member[2]) for member in arguments]
+            return type(value)([*records, *(each for each in value if not is_record(each))])
         if kind == "unset" and isinstance(value, BaseModel):
             value.model_fields_set.difference_update(arguments)
         if kind == "secret" and isinstance(value, SECRETS):
@@ -95,6 +123,10 @@ class Withheld:
 @functools.cache
 def adapter_of(record: Any) -> "TypeAdapter[Any]":
     return TypeAdapter(record)
+
+
+def dump_record(record: Any) -> bytes:
+    return adapter_of(record.__class__).dump_json(record, by_alias=True, round_trip=True)
 
 
 def name_of(record: type) -> str:

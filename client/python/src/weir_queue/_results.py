@@ -142,10 +142,10 @@ class Results:
         self.held.release(verdicts)
 
     def _give_up(self, attempt: Attempt) -> None:
-        if attempt.was_cut_short or not attempt.job._is_reported:
-            log_death(self.group.title, attempt.job)
         if attempt.was_cut_short:
             self.on_death(attempt.job, concluded(attempt).error or "")
+        elif not attempt.job._is_reported:
+            log_death(self.group.title, attempt.job)
 
     def _is_fatal(self, attempt: Attempt) -> bool:
         action = concluded(attempt).action

@@ -1,8 +1,10 @@
-"""Counts the cancelled handlers that keep computing in their threads, and so take the GIL from all other jobs.
+"""Counts the handlers that keep computing in their threads, and so take the GIL from all other jobs.
 
+Only those are watched that were cancelled, or that have run for long without a timeout.
 Such a thread cannot be stopped, because an exception at an arbitrary point can leave a lock held for good.
 """
 
+import os
 import sys
 import threading
 import time
@@ -18,49 +20,62 @@ HAS_THREAD_CLOCKS = hasattr(time, "pthread_getcpuclockid")
 
 
 class Runaways:
-    def __init__(self, title: str) -> None:
-        self.title, self.lock = title, threading.Lock()
+    def __init__(self) -> None:
+        self.lock = threading.Lock()
         self.cpu_seconds: dict[Attempt, float] = {}
-        """For each cancelled call, the CPU time of its thread at the last sample."""
-        self.sampled_at, self.computing = 0.0, 0
+        """For each watched call, the CPU time of its thread at the last sample."""
+        self.sampled_at = 0.0
+        self.computing: list[Attempt] = []
         self.has_warned = False
 
     def watch(self, attempt: Attempt) -> None:
+        attempt.is_watched = True
         with self.lock:
-            if attempt.thread is not None:
+            if (thread := attempt.thread) is not None and attempt not in self.cpu_seconds:
                 if not self.cpu_seconds:
                     self.sampled_at = time.monotonic()
-                self.cpu_seconds[attempt] = cpu_seconds(attempt.thread)
+                self.cpu_seconds[attempt] = cpu_seconds(thread)
 
     def leave(self, attempt: Attempt) -> None:
         """The handler's thread calls this, so no clock is read after that thread has ended."""
-        if not attempt.result:
-            attempt.thread = None
-            return
-        with self.lock:
-            self.cpu_seconds.pop(attempt, None)
-            attempt.thread = None
+        attempt.thread = None
+        if attempt.is_watched:
+            with self.lock:
+                self.cpu_seconds.pop(attempt, None)
+                self.computing = [each for each in self.computing if each is not attempt]
 
-    def count(self) -> int:
+    def count(self, has_timeouts: bool) -> int:
+        """A handler that was not cancelled may be healthy, so it counts only beside a job that could time out."""
         if not self.cpu_seconds:
             return 0
-        if (elapsed := time.monotonic() - self.sampled_at) >= SAMPLE_SECONDS:
-            with self.lock:
-                before = self.cpu_seconds
-                self.cpu_seconds = {each: cpu_seconds(each.thread) for each in before if each.thread is not None}
-                used = [now - before[each] for each, now in self.cpu_seconds.items()]
-            # The threads share at most one core, and a busy machine may give them much less.
-            self.computing = sum(seconds > elapsed / (10 * len(used)) for seconds in used)
-            self.sampled_at += elapsed
-        if self.computing and not self.has_warned:
-            self.has_warned = True
+        with self.lock:
+            if (elapsed := time.monotonic() - self.sampled_at) >= SAMPLE_SECONDS:
+                self._sample(elapsed)
+            rivals = [each for each in self.computing if each.result or has_timeouts]
+            if is_first := bool(rivals) and not self.has_warned:
+                self.has_warned = True
+        if is_first:
             sys.setswitchinterval(min(sys.getswitchinterval(), SWITCH_SECONDS))
-            message = (
-                "%s: a cancelled handler keeps computing, and slows all jobs down; set processes, so that it is killed"
-            )
-            log.warning(message, self.title)
-        return self.computing
+            kind = "a cancelled handler" if rivals[0].result else "a handler without a timeout"
+            message = "%s: %s keeps computing, and slows all jobs down; set processes and a timeout: %r"
+            log.warning(message, rivals[0].job._stream.name, kind, rivals[0].job)
+        return len(rivals)
+
+    def _sample(self, elapsed: float) -> None:
+        before = self.cpu_seconds
+        self.cpu_seconds = {each: cpu_seconds(thread) for each in before if (thread := each.thread) is not None}
+        # The threads share at most one core, and a busy machine may give them much less.
+        self.computing = [
+            each for each, now in self.cpu_seconds.items() if now - before[each] > elapsed / (10 * len(before))
+        ]
+        self.sampled_at += elapsed
 
 
 def cpu_seconds(thread: int) -> float:
     return time.clock_gettime(time.pthread_getcpuclockid(thread)) if HAS_THREAD_CLOCKS else time.process_time()
+
+
+runaways = Runaways()
+"""All workers of a process share the GIL."""
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=lambda: Runaways.__init__(runaways))

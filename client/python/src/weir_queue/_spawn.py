@@ -68,7 +68,7 @@ def main(plan: dict[str, Any], descriptor: int) -> None:
     try:
         definition = find_worker(plan, load_program(plan))
     except Exception as error:  # noqa: BLE001 - The parent raises it.
-        pipe.send(describe(error))
+        pipe.send(f"it could not load the program: {describe(error)}")
     else:
         serve_parent(definition, defined, pipe)
 

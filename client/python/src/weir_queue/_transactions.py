@@ -5,8 +5,10 @@ from typing import Any
 
 from . import _django
 from ._connection import log
-from ._units import flag
+from ._units import flag, label
 
+PLACEHOLDER = "weir-on-commit:"
+"""Starts the id that `add` returns for a job that has no entry ID yet."""
 WARNINGS_MAX = 100
 warned: set[str] = set()
 
@@ -46,3 +48,12 @@ def after_commits(connections: list[Any], send: Callable[[], object]) -> None:
 
     for connection in connections:
         connection.on_commit(lambda connection=connection: committed(connection))
+
+
+def checked_id(job_id: str | int) -> str:
+    if (job_id := label("id", job_id)).startswith(PLACEHOLDER):
+        raise ValueError(
+            f"{job_id!r} names no job, because add had no entry ID to return inside a transaction; "
+            "use submit, whose id works after the commit, or pass a job that `jobs` lists"
+        )
+    return job_id

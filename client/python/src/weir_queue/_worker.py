@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from typing import Any
 
-from ._attempt import Result
+from ._attempt import Result, log_death
 from ._batch import BatchHandler
 from ._batch_buffer import BatchBuffer
 from ._buffer import Buffer
@@ -119,9 +119,12 @@ class Worker:
                 handler.report_death(job, error)
             except Exception:  # noqa: BLE001
                 log.warning("%s: cannot report the end of %r", self.group.title, job, exc_info=True)
+            log_death(self.group.title, job)
 
         if (handler := self.definition.handler) and handler.reports_deaths and not self.held.closed.is_set():
             self.reporter.submit(report, handler)
+        else:
+            log_death(self.group.title, job)
 
     def _make_buffer(self) -> Buffer | None:
         if isinstance(handler := self.definition.handler, BatchHandler):

@@ -14,13 +14,12 @@ from django.core.exceptions import ImproperlyConfigured
 from django.tasks import Task, TaskResult
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
-from django.tasks.signals import task_enqueued
 from django.utils.json import normalize_json
 
 from . import _records
 from ._connection import Argument, text
 from ._django_results import decode_result, encode_call, find_task
-from ._django_worker import CHECKED, TaskRunner, fits
+from ._django_worker import CHECKED, TaskRunner, fits, signals
 from ._entry import DEFAULT_GROUP, SubmitOptions
 from ._hooks import Hooks
 from ._json import encode_json
@@ -86,7 +85,8 @@ class WeirBackend(BaseTaskBackend):
 
             def send() -> None:
                 _records.submit(stream, [submission])
-                task_enqueued.send(type(self), task_result=result)
+                for signal in signals("task_enqueued"):
+                    signal.send(type(self), task_result=result)
 
             if not self._on_commit[task.queue_name].defers(send):
                 send()

@@ -478,6 +478,87 @@ local function count_result(run, result)
   end
 end
 
+local function outcome_of(run)
+  if run.left == 0 then return run.changed end
+  return refuse('ERR %d jobs were changed, and %d were left; the first because: %s', run.changed, run.left, run.reason)
+end
+
+local function name_of_timer(timer)
+  return string.format('timer:%.0f:', timer[2]) .. timer[1]
+end
+
+-- XSCHEDULE LIST cannot go backwards, so this searches for the due time of the last timer.
+local function last_due_ms()
+  local low, high = 0, 2 ^ 53
+  while low < high do
+    local middle = high - math.floor((high - low) / 2)
+    local timer = redis.call('XSCHEDULE', 'LIST', stream, 'FROM', string.format('%.0f', middle), 'COUNT', 1)[1]
+    if timer then low = timer[2] else high = middle - 1 end
+  end
+  return string.format('%.0f', low)
+end
+
+-- Each of these appends a page of names, and returns the start of the next page.
+
+local function name_timers(names, run, from)
+  local timers, next_ms = timers_from(from)
+  run.last_due_ms = run.last_due_ms or next_ms and last_due_ms()
+  local last_ms = tonumber(run.last_due_ms) or math.huge
+  for _, timer in ipairs(timers) do
+    if timer[2] <= last_ms and timer[1]:find('^job:') then table.insert(names, name_of_timer(timer)) end
+  end
+  return next_ms and tonumber(next_ms) <= last_ms and next_ms or nil
+end
+
+local function name_held(names, run, from, list)
+  local range = from == '' and { 'COUNT', ROWS_MAX } or { 'FROM', from, 'COUNT', ROWS_MAX }
+  local page = redis.call('EXISTS', stream) == 1 and call_if_available('XINFO', 'JOBS', stream, list, unpack(range))
+  for _, id in ipairs(page and page[2] or {}) do
+    local record = from ~= '' and run.began_ms and call_if_available('XJOB', stream, 'IDS', 1, id)[1]
+    if not record or as_map(record).submitted <= run.began_ms then table.insert(names, 'held:' .. id) end
+  end
+  return page and page[1] or nil
+end
+
+-- Returns the names of the blocked and of the delayed jobs, for `remove_named`. The first run reads a page of each list at
+-- one moment. Later runs leave out the jobs that are known to be newer.
+function operations.scheduled_names(cursor)
+  local run = cursor ~= '' and cjson.decode(cursor) or { blocked = '', scheduled = '', timers = '0' }
+  if cursor == '' and redis.acl_check_cmd('TIME') then
+    local time = redis.call('TIME')
+    run.began_ms = time[1] * 1000 + math.floor(time[2] / 1000)
+  end
+  local blocked, delayed = {}, {}
+  run.blocked = run.blocked and name_held(blocked, run, run.blocked, 'BLOCKED')
+  run.scheduled = run.scheduled and name_held(delayed, run, run.scheduled, 'SCHEDULED')
+  run.timers = run.timers and name_timers(delayed, run, run.timers)
+  return { blocked, delayed }, (run.blocked or run.scheduled or run.timers) and cjson.encode(run)
+end
+
+-- Removes the named jobs that have not joined the stream yet. The cursor has the counts so far, and a run without names
+-- returns them.
+function operations.remove_named(cursor, group, all_groups, force, ...)
+  local run = cursor ~= '' and cjson.decode(cursor) or { changed = 0, left = 0 }
+  if select('#', ...) == 0 then return outcome_of(run) end
+  local changed_before, is_waiting, listed_until = run.changed, {}, 0
+  for _, name in ipairs({ ... }) do
+    local ms, id = name:match('^timer:(%d+):job:(.+)$')
+    -- Cancelling a timer that has fired would end its deduplication.
+    if ms and tonumber(ms) >= listed_until then
+      local timers, next_ms = timers_from(ms)
+      for _, timer in ipairs(timers) do is_waiting[name_of_timer(timer)] = true end
+      listed_until = tonumber(next_ms) or math.huge
+    end
+    local record = not ms and record_of(stream, name:match('^held:(.+)$'))
+    if is_waiting[name] then
+      count_result(run, change_listed('remove', { cursor = name, id = id }, group, force))
+    elseif record and IS_HELD[record.state] and (all_groups == '1' or record.group == group) then
+      count_result(run, change_listed('remove', { cursor = 'held:scheduled:', id = record.id, group = record.group }, group, force))
+    end
+  end
+  return run.changed > changed_before and 1 or 0, cjson.encode(run)
+end
+
 local function blocked_from(from, count)
   local range = from == '' and { 'COUNT', count } or { 'FROM', from, 'COUNT', count }
   local page = redis.call('EXISTS', stream) == 1 and call_if_available('XINFO', 'JOBS', stream, 'BLOCKED', unpack(range))
@@ -518,10 +599,7 @@ end
 function operations.change_all(cursor, operation, state, group, all_groups, force)
   local run = cursor ~= '' and cjson.decode(cursor)
     or { changed = 0, left = 0, last = last_id_of(state), cursor = '', pages = {}, blocked_from = state == 'scheduled' and '' }
-  if run.is_over then
-    if run.left == 0 then return run.changed end
-    return refuse('ERR %d jobs were changed, and %d were left; the first because: %s', run.changed, run.left, run.reason)
-  end
+  if run.is_over then return outcome_of(run) end
   if state ~= 'scheduled' and state ~= 'dead' and #groups_of(stream) > 0 and not groups_of(stream)[group] then
     return no_group(group)
   end
