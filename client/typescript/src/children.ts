@@ -142,6 +142,11 @@ export class Children implements Executor {
       report = await child.receive();
     }
     controller.signal.onabort = null;
+    if (controller.signal.aborted && performance.now() >= attempt.timeoutAt) {
+      // The handler may have left work running, which must not overlap the next attempt. The kill is still due.
+      child.send({ weir: "stop" });
+      await child.ended;
+    }
     if (report?.weir !== "ended") {
       this.#ready.delete(child);
       if (hasStarted) return resolve(failure(`Crashed: the child process ${child.ending}`));

@@ -226,3 +226,24 @@ def test_a_worker_without_a_timeout_may_block_beside_one_with_a_timeout(app, que
     until(lambda: "weir-queue: " in worker.log)
     (app.directory / "released").touch()
     assert worker.summary()["done"] == 1
+
+
+def test_a_child_that_has_timed_out_ends_before_its_job_runs_again(app, queue) -> None:
+    """The handler reacts to its signal but leaves a query running, for which `onStop` waits."""
+    job = queue.submit({})
+    source = """
+        const { once } = await import("node:events");
+        let query;
+        q.onStop(() => query);
+        q.worker({ processes: 2, timeout: "1s", attempts: 2, backoff: "0s" }, async (job) => {
+          emit("attempt", job.attempt);
+          if (job.attempt === 2) return sleep(200, "second");
+          query = (async () => { for (;;) emit("attempt", await sleep(20, 1)); })();
+          await once(job.signal, "abort");
+          emit("signalled");
+          return "first";
+        });"""
+    worker = command(app, source, "--drain").finish()
+    attempts = values(worker, "attempt")
+    assert attempts == sorted(attempts) and worker.events("signalled")
+    assert job.result("0s") == "second"
