@@ -1,6 +1,7 @@
 /** Encodes a job with a record as an XSUBMIT command. The Python library uses the same format. */
 
 import { randomUUID } from "node:crypto";
+import { isDate } from "node:util/types";
 import type { DefaultGroup } from "./default-group.js";
 import { encodeData } from "./encoding.js";
 import { DEFAULT_GROUP, encodeFields, JOB_OPTIONS, type JobOptions, RECORD_OPTIONS, refuseRecurring } from "./entry.js";
@@ -35,7 +36,7 @@ export interface SubmitOptions extends JobOptions {
   unique?: string | number;
   /** Replaces the delayed job with this name, and restarts its `delay`. */
   debounce?: string | number;
-  /** `debounce` postpones a job by at most this. The default is ten times `delay`. */
+  /** `debounce` postpones a job by at most this. The default is ten times `delay`, or 365 days for a date. */
   maxDelay?: Duration;
   /** The job waits until these jobs of the same queue have ended, and gets them as `job.inputs`. */
   after?: readonly (JobReference | string | number)[];
@@ -104,7 +105,10 @@ function encodeTimes({ delay, debounce, maxDelay, expires }: SubmitOptions): Arg
     words.push("EXPIRE", expiresMs);
   }
   if (debounce != null) {
-    const defaultMs = Math.min(Math.max(MAX_DELAY_FACTOR * delayMs, 1), DURATION_MS_MAX);
+    if (delayMs > DURATION_MS_MAX) throw new RangeError("with debounce, delay can be at most 365 days from now");
+    // The first submission's limit holds for all later ones, and a job must not run before the date that they name.
+    const wantedMs = isDate(delay) ? Infinity : MAX_DELAY_FACTOR * delayMs;
+    const defaultMs = Math.min(Math.max(wantedMs, 1), DURATION_MS_MAX);
     const delayMsMax = maxDelay == null ? defaultMs : milliseconds("maxDelay", maxDelay, 1);
     words.push("DEBOUNCE", label("debounce", debounce), delayMsMax);
   }

@@ -75,3 +75,16 @@ test("makeJob has inputs, and checks and records progress and submissions", () =
   assert.deepEqual(job.reported, [0]);
   assert.deepEqual(job.submitted, [{ queue: "q", data: { n: 1 }, options: { id: "a", name: "page" } }]);
 });
+
+test("a debounced job with a date can be moved to any later date, unless it has a maxDelay", () => {
+  const maxDelayOf = (options) => {
+    const { command } = encodeSubmission("q", 0, { debounce: "a", ...options });
+    return command[command.indexOf("DEBOUNCE") + 2];
+  };
+  const year = 365 * 86_400_000;
+  assert.equal(maxDelayOf({ delay: new Date(Date.now() + 2000) }), year);
+  assert.equal(maxDelayOf({ delay: new Date(0) }), year);
+  assert.equal(maxDelayOf({ delay: new Date(0), maxDelay: "1m" }), 60_000);
+  assert.equal(maxDelayOf({ delay: "2s" }), 20_000);
+  assert.throws(() => maxDelayOf({ delay: new Date(Date.now() + 2 * year) }), /at most 365 days/);
+});
