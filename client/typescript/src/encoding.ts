@@ -31,7 +31,7 @@ export function encodeData(queue: string, data: unknown, log: Logger, part = "da
     const refused = refusal(value);
     if (refused)
       throw new TypeError(`a job's ${part} must be JSON, which has no ${refused}, at ${path(holders, keys)}`);
-    const change = describeChange(this, key, value);
+    const change = losesDate ? describeDate(part) : describeChange(this, key, value);
     if (change) warnOnce(`${queue}: ${path(holders, keys)}`, change, log);
     return value;
   }) as string | undefined;
@@ -57,11 +57,16 @@ function refusal(value: unknown): string | undefined {
   return typeof value === "number" ? String(value) : undefined;
 }
 
+/** A schema reads only a job's data, not its progress or result. */
+function describeDate(part: string): string {
+  const change = "is a Date, which arrives as a string; use toISOString()";
+  return part === "data" ? `${change}, or a task's schema` : change;
+}
+
 /** `value` is the result of `toJSON`, if the original has that method. */
 function describeChange(holder: Holder, key: string, value: unknown): string | undefined {
   if (value === undefined) return Array.isArray(holder) ? "is undefined, which arrives as null; use null" : undefined;
   if (value === null) return isDate(holder[key]) ? "is an invalid Date, which arrives as null" : undefined;
-  if (typeof value === "string") return "is a Date, which arrives as a string; use toISOString(), or a task's schema";
   if (typeof value !== "object") return `is a ${typeof value}, which does not arrive; leave it out`;
   if (Array.isArray(value)) return undefined;
   const prototype = Object.getPrototypeOf(value) as object | null;

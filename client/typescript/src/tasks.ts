@@ -133,6 +133,7 @@ export class Task<T, R = unknown> {
     if (checked && "then" in checked) checked.catch(() => undefined);
     else if (checked?.issues) throw new TypeError(describeIssues(this.name, checked.issues));
     if (this.#schema) readBySchema.add(data);
+    else readBySchema.delete(data);
     return [data, { ...options, name: this.name }];
   }
 }

@@ -3,6 +3,8 @@ import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { encodeData } from "../dist/encoding.js";
+import { Queue } from "../dist/index.js";
+import { PREPARE } from "../dist/job.js";
 
 function warnings(...documents) {
   const [queue, messages] = [randomUUID(), []];
@@ -62,4 +64,21 @@ test("a refusal names the path", () => {
     assert.throws(() => warnings({ a: [value] }), /^TypeError: a job's data must be JSON, .* at data\.a\[\*\]$/);
   }
   assert.throws(() => warnings(undefined), /not undefined/);
+});
+
+test("the warning about a Date in a result does not suggest a schema", () => {
+  const messages = [];
+  encodeData("q", { at: new Date(0) }, { warn: (message) => messages.push(message) }, "result");
+  assert.deepEqual(messages, ["q: result.at is a Date, which arrives as a string; use toISOString()"]);
+});
+
+test("a Date is reported even if its object has also gone to a task with a schema", () => {
+  // Nothing here connects.
+  const queue = new Queue("redis://127.0.0.1:1", "q");
+  const schema = { "~standard": { validate: (value) => ({ value }) } };
+  const tasks = queue.tasks({ checked: { schema, handler() {} }, plain() {} });
+  const data = { at: new Date(0) };
+  const warningsOf = (task) => warnings(task[PREPARE](data, {})[0]);
+  assert.deepEqual(warningsOf(tasks.checked), []);
+  assert.match(warningsOf(tasks.plain).join(), /data\.at is a Date/);
 });
