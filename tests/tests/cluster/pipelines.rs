@@ -168,6 +168,59 @@ async fn commands_succeed_in_a_pipeline_whose_script_gets_busy() {
     tokio::join!(script, pipelines);
 }
 
+/// Sends scripts for these slots of one shard, and checks through their messages that they ran in order.
+async fn check_order_across_slots(
+    cluster: &TestCluster,
+    tags: &[String],
+    source: impl Fn(usize) -> &'static str,
+) {
+    let (mut c, mut subscriber) = (connect(cluster, 0).await, connect(cluster, 0).await);
+    ask(&mut subscriber, "SUBSCRIBE order").await;
+    let mut pipeline = Pipeline::default();
+    for (at, tag) in tags.iter().enumerate() {
+        let count = tags[..=at].iter().filter(|other| *other == tag).count();
+        let script = format!("{} redis.call('PUBLISH', 'order', ARGV[1]) {INCR}", source(at));
+        pipeline.script(&script, &format!("2 {{{tag}}}n {{{tag}}}list {at}"), count);
+    }
+    pipeline.check(&mut c).await;
+    for at in 0..tags.len() {
+        assert_eq!(receive(&mut subscriber).await, format!("[message, order, {at}]"));
+    }
+}
+
+fn alternating(prefix: &str, slots: usize, count: usize) -> Vec<String> {
+    (0..count).map(|at| format!("{prefix}{}", at % slots)).collect()
+}
+
+#[tokio::test]
+async fn the_scripts_of_a_connection_keep_their_order_across_the_slots_of_a_shard() {
+    const LONG: &str = "for _ = 1, 1e6 do end";
+    const EXPIRE: &str = "redis.call('SET', KEYS[2], 1, 'PXAT', 1) redis.call('EXISTS', KEYS[2])";
+    let cluster = start(1, "--shards 1").await;
+    check_order_across_slots(&cluster, &alternating("two", 2, 300), |_| "").await;
+    check_order_across_slots(&cluster, &alternating("many", 50, 300), |_| "").await;
+    check_order_across_slots(&cluster, &alternating("long", 3, 20), |at| if at % 7 == 1 { LONG } else { "" })
+        .await;
+    check_order_across_slots(&cluster, &alternating("due", 3, 20), |_| EXPIRE).await;
+}
+
+#[tokio::test]
+async fn a_blocked_client_is_served_between_scripts_that_alternate_between_slots() {
+    const PUSH: &str = "redis.call('RPUSH', KEYS[2], 'job')";
+    const EXPECT_NONE: &str = "assert(redis.call('LLEN', KEYS[2]) == 0)";
+    let cluster = start(1, "--shards 1").await;
+    let (mut blocked, mut observer) = (connect(&cluster, 0).await, connect(&cluster, 0).await);
+    blocked.send(&words("BLPOP {a0}list 0")).await.expect("sent");
+    ask_until(&mut observer, "INFO clients", |info| info.contains("blocked_clients:1")).await;
+    check_order_across_slots(
+        &cluster,
+        &alternating("a", 2, 8),
+        |at| if at == 2 { PUSH } else { EXPECT_NONE },
+    )
+    .await;
+    assert_eq!(receive(&mut blocked).await, "[{a0}list, job]");
+}
+
 #[tokio::test]
 async fn a_blocked_client_is_served_before_the_rest_of_the_pipeline_that_feeds_it() {
     let cluster = settled_cluster().await;

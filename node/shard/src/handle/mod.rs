@@ -25,6 +25,7 @@ use crate::request::tag::Tag;
 use crate::request::{
     Answer, AnswerSender, Long, Park, Pipelined, ReadMode, ScriptRequest, Submission, Unblock,
 };
+use crate::request::{ConnectionId, Order};
 use crate::services::Services;
 use crate::state::Core;
 use crate::storage::tiering::BlockStats;
@@ -262,7 +263,8 @@ impl ShardHandle {
         (sender, ticket, Pending { receiver, parked, backlog })
     }
 
-    /// Submits a script. It runs after the scripts and writes that were submitted before it for its slot.
+    /// Submits a script. It runs after the scripts and writes that were submitted before it for its slot, and after the
+    /// earlier scripts with the same `backlog`.
     pub fn script(&self, call: Runnable, backlog: Option<Arc<Backlog>>) -> Pending {
         self.script_in(ReadMode::Leader, call, backlog)
     }
@@ -270,13 +272,27 @@ impl ShardHandle {
     /// Submits a script like [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower may run the
     /// script, which then must not write.
     pub fn script_in(&self, mode: ReadMode, call: Runnable, backlog: Option<Arc<Backlog>>) -> Pending {
-        self.submit_task(mode, call.reach(), Pipelined::Script(call), false, backlog, (None, None))
+        self.submit_task(
+            mode,
+            call.reach(),
+            Pipelined::Script(call),
+            Order::Connection,
+            backlog,
+            (None, None),
+        )
     }
 
-    /// Submits a script like [`ShardHandle::script`]. A script that another node has forwarded has a `tag`,
+    /// Submits a script that is ordered only within its slot. A script that another node has forwarded has a `tag`,
     /// as in [`ShardHandle::write_tagged`].
     pub fn script_tagged(&self, call: Runnable, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
-        self.submit_task(ReadMode::Leader, call.reach(), Pipelined::Script(call), false, backlog, (tag, None))
+        self.submit_task(
+            ReadMode::Leader,
+            call.reach(),
+            Pipelined::Script(call),
+            Order::Slot,
+            backlog,
+            (tag, None),
+        )
     }
 
     /// Submits one command of a pipeline that mixes writes, reads and scripts.
@@ -291,7 +307,7 @@ impl ShardHandle {
         backlog: Arc<Backlog>,
         tag: Option<Tag>,
     ) -> Pending {
-        self.submit_task(ReadMode::Leader, reach, task, true, Some(backlog), (tag, None))
+        self.submit_task(ReadMode::Leader, reach, task, Order::MixedPipeline, Some(backlog), (tag, None))
     }
 
     /// Like [`ShardHandle::pipelined`] or, without `is_pipelined`, [`ShardHandle::script_tagged`]. The task is returned if
@@ -306,7 +322,8 @@ impl ShardHandle {
         tag: Option<Tag>,
         presence: Option<Arc<Presence>>,
     ) -> Pending {
-        self.submit_task(ReadMode::Leader, reach, task, is_pipelined, backlog, (tag, presence))
+        let order = if is_pipelined { Order::MixedPipeline } else { Order::Slot };
+        self.submit_task(ReadMode::Leader, reach, task, order, backlog, (tag, presence))
     }
 
     /// Checks leadership and the queue limits, and puts a script or a pipelined command on the script queue.
@@ -315,7 +332,7 @@ impl ShardHandle {
         mode: ReadMode,
         reach: Reach,
         task: Pipelined,
-        pipelined: bool,
+        order: Order,
         backlog: Option<Arc<Backlog>>,
         (tag, presence): (Option<Tag>, Option<Arc<Presence>>),
     ) -> Pending {
@@ -354,8 +371,12 @@ impl ShardHandle {
                 task,
                 reach,
                 mode,
-                pipelined,
+                pipelined: order == Order::MixedPipeline,
                 ticket,
+                connection: backlog
+                    .as_ref()
+                    .filter(|_| order == Order::Connection && mode == ReadMode::Leader)
+                    .map(ConnectionId::of),
                 sender,
                 _charge: charge,
                 tag,

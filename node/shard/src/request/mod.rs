@@ -13,7 +13,7 @@ pub(crate) mod sessions;
 pub(crate) mod tag;
 mod types;
 
-pub(crate) use script::ScriptRequest;
+pub(crate) use script::{ConnectionId, Order, ScriptRequest};
 pub use types::{Answer, Park, Pipelined, ReadMode, Unblock};
 
 use crate::memory::backlog::Backlog;

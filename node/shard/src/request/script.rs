@@ -1,10 +1,32 @@
 //! A request that runs on a copy of the state: a script, or an ordinary command of a mixed pipeline.
 
+use crate::memory::backlog::Backlog;
 use crate::request::limits::Charge;
 use crate::request::tag::Tag;
 use crate::request::{Answer, AnswerSender, Pipelined, ReadMode};
+use std::sync::Arc;
 use weir_script::Reach;
 use weir_stream::Reply;
+
+/// Which earlier requests a request of the script queue must follow.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Order {
+    Slot,
+    /// Those of its slot, and the scripts of its connection.
+    Connection,
+    /// Those of its slot. It is returned to its connection if an earlier one was.
+    MixedPipeline,
+}
+
+/// Identifies a connection while it has requests in a shard. Its value is arbitrary, so nothing may be sorted by it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ConnectionId(usize);
+
+impl ConnectionId {
+    pub(crate) fn of(backlog: &Arc<Backlog>) -> ConnectionId {
+        ConnectionId(Arc::as_ptr(backlog).addr())
+    }
+}
 
 pub(crate) struct ScriptRequest {
     pub(crate) task: Pipelined,
@@ -16,6 +38,8 @@ pub(crate) struct ScriptRequest {
     pub(crate) pipelined: bool,
     /// Orders the request after the writes that were submitted before it.
     pub(crate) ticket: u64,
+    /// If set, the script also takes effect after that connection's earlier scripts for other slots.
+    pub(crate) connection: Option<ConnectionId>,
     pub(crate) sender: AnswerSender,
     pub(crate) _charge: Charge,
     pub(crate) tag: Option<Tag>,

@@ -1,9 +1,10 @@
 //! Scripts and mixed pipelines. They run on a copy of the state, and only their writes are logged. See ADR 0019.
 //!
-//! `queue` orders them. `round` runs short ones at the end of a batch, on the state that `replay` predicts, and `long`
-//! runs the others in their own tasks. Both use `speculation`. `settlement` replies after the commit.
+//! `queue` and `grouping` order them. `round` runs short ones at the end of a batch, on the state that `replay` predicts,
+//! and `long` runs the others in their own tasks. Both use `speculation`. `settlement` replies after the commit.
 
 pub(crate) mod cost;
+pub(crate) mod grouping;
 pub(crate) mod long;
 pub(crate) mod queue;
 pub(crate) mod replay;

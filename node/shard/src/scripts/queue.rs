@@ -1,11 +1,13 @@
 //! The order of a shard's scripts and pipelined commands.
 //!
-//! Requests are ready for the batcher's next round (`round.rs`), unless a long script is running on their keys.
+//! Requests are ready for the batcher's next round (`round.rs`), unless a long script is running on their keys, or an
+//! earlier script of their connection is waiting for one.
 
-use crate::request::{Answer, ScriptRequest};
+use crate::request::{Answer, ConnectionId, ScriptRequest};
+use crate::scripts::grouping::Round;
 use crate::scripts::long::LongScripts;
 use crate::scripts::speculation::{Group, Trials};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{mpsc, oneshot};
@@ -17,8 +19,6 @@ use weir_script::progress::{Progress, steps_in, steps_max};
 const ROUND_MAX: usize = 128;
 
 const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
-
-pub(crate) type ByReach = BTreeMap<Reach, VecDeque<ScriptRequest>>;
 
 pub(crate) struct ScriptQueue {
     trials: Arc<Trials>,
@@ -36,6 +36,9 @@ pub(crate) struct ScriptQueue {
 /// Keys that are no longer busy, with the requests that have to run again.
 type Ended = (Reach, VecDeque<ScriptRequest>);
 
+/// The keys of a group, and the connections of its scripts.
+type Users = (Reach, Vec<ConnectionId>);
+
 /// See [`ScriptQueue::pause`].
 struct Pause(Reach, mpsc::UnboundedSender<Ended>);
 
@@ -50,10 +53,19 @@ impl Drop for Pause {
 struct Busy {
     /// The progress of the long script, if there is one.
     progress: Option<Arc<Progress>>,
+    /// How many groups have made the keys busy and have not ended.
+    holders: usize,
     behind: VecDeque<ScriptRequest>,
+    /// The connections that have a script running on these keys, or in `behind`.
+    connections: BTreeSet<ConnectionId>,
 }
 
 impl Busy {
+    fn push(&mut self, request: ScriptRequest) {
+        self.connections.extend(request.connection);
+        self.behind.push_back(request);
+    }
+
     /// Whether scripts that would have to wait are refused. A threshold of 0 lets them wait.
     fn is_too_long(&self, threshold_ms: usize) -> bool {
         let steps = |progress: &Arc<Progress>| progress.steps.load(Ordering::Relaxed);
@@ -96,19 +108,14 @@ impl ScriptQueue {
     }
 
     /// Takes the next round: up to `most` of the first ready requests whose ticket is below `horizon`.
-    pub(crate) fn take_round(&mut self, horizon: u64, most: usize) -> ByReach {
+    pub(crate) fn take_round(&mut self, horizon: u64, most: usize) -> Round {
         let count = self
             .ready
             .iter()
             .take(most.min(ROUND_MAX))
             .take_while(|request| request.ticket < horizon)
             .count();
-        let together = self.ready.iter().take(count).any(|request| request.reach == Reach::Shard);
-        let mut round = ByReach::new();
-        for request in self.ready.drain(..count) {
-            round.entry(if together { Reach::Shard } else { request.reach }).or_default().push_back(request);
-        }
-        round
+        Round::of(self.ready.drain(..count).collect())
     }
 
     /// Puts requests of the last round back, ahead of all others.
@@ -130,7 +137,7 @@ impl ScriptQueue {
             return request.give_back();
         }
         let progress = Progress::up_to(steps_max(self.trials.busy_threshold_ms()));
-        self.occupy([reach], Some(progress.clone()));
+        self.occupy([(reach, Vec::from_iter(request.connection))], Some(progress.clone()));
         let (long, ended) = (self.long.clone(), self.ended.clone());
         let run = async move {
             if let Some(earlier) = earlier {
@@ -144,13 +151,14 @@ impl ScriptQueue {
 
     /// Makes requests for `reach` wait until the returned guard is dropped.
     pub(crate) fn pause(&mut self, reach: Reach) -> Box<dyn Send> {
-        self.occupy([reach], None);
+        self.occupy([(reach, Vec::new())], None);
         Box::new(Pause(reach, self.ended.clone()))
     }
 
     /// Keeps the keys of an overdue round busy until it ends, and then queues its requests again.
-    pub(crate) fn abandon(&mut self, reaches: Vec<Reach>, round: oneshot::Receiver<Vec<Group>>) {
-        self.occupy(reaches.iter().copied(), None);
+    pub(crate) fn abandon(&mut self, users: Vec<Users>, round: oneshot::Receiver<Vec<Group>>) {
+        let reaches = Vec::from_iter(users.iter().map(|(reach, _)| *reach));
+        self.occupy(users, None);
         let ended = self.ended.clone();
         let wait = async move {
             let mut groups = round.await.unwrap_or_default().into_iter();
@@ -178,9 +186,12 @@ impl ScriptQueue {
             .for_each(|request| request.fail(Answer::Moved));
     }
 
-    fn occupy(&mut self, reaches: impl IntoIterator<Item = Reach>, progress: Option<Arc<Progress>>) {
-        for reach in reaches {
-            self.busy.insert(reach, Busy { progress: progress.clone(), behind: VecDeque::new() });
+    fn occupy(&mut self, users: impl IntoIterator<Item = Users>, progress: Option<Arc<Progress>>) {
+        for (reach, connections) in users {
+            let busy = self.busy.entry(reach).or_default();
+            busy.progress = progress.clone().or_else(|| busy.progress.take());
+            busy.holders += 1;
+            busy.connections.extend(connections);
         }
         let later = std::mem::take(&mut self.shard_wide);
         std::mem::take(&mut self.ready).into_iter().chain(later).for_each(|request| self.admit(request));
@@ -193,27 +204,50 @@ impl ScriptQueue {
             return self.ready.push_back(request);
         }
         let threshold_ms = self.trials.busy_threshold_ms();
-        let met = if self.busy.contains_key(&Reach::Shard) { Reach::Shard } else { request.reach };
-        let (too_long, queue) = if !self.shard_wide.is_empty() || request.reach == Reach::Shard {
-            (self.busy.values().any(|busy| busy.is_too_long(threshold_ms)), &mut self.shard_wide)
-        } else if let Some(busy) = self.busy.get_mut(&met) {
-            (busy.is_too_long(threshold_ms), &mut busy.behind)
-        } else {
-            return self.ready.push_back(request);
+        let waits_for_all = !self.shard_wide.is_empty() || request.reach == Reach::Shard;
+        let too_long = match self.busy.get(&self.met_by(&request)) {
+            _ if waits_for_all => self.busy.values().any(|busy| busy.is_too_long(threshold_ms)),
+            Some(busy) => busy.is_too_long(threshold_ms),
+            None => return self.enqueue(request),
         };
         // Return the request if its pipeline has had commands returned. A BUSY error would overtake those
         // commands.
         match request.is_script() && !request.must_return() {
             false => request.give_back(),
             true if too_long => request.reply(error(BUSY), 0),
-            true => queue.push_back(request),
+            true if waits_for_all => self.shard_wide.push_back(request),
+            true => self.enqueue(request),
+        }
+    }
+
+    /// The keys for which `request` must wait if they are busy.
+    fn met_by(&self, request: &ScriptRequest) -> Reach {
+        if self.busy.contains_key(&Reach::Shard) { Reach::Shard } else { request.reach }
+    }
+
+    /// Puts a request behind the busy keys for which it or its connection waits, or else makes it ready.
+    fn enqueue(&mut self, request: ScriptRequest) {
+        let met = self.met_by(&request);
+        let has_connection =
+            |busy: &Busy| request.connection.is_some_and(|id| busy.connections.contains(&id));
+        match self.busy.iter_mut().find(|(reach, busy)| **reach == met || has_connection(busy)) {
+            Some((_, busy)) => busy.push(request),
+            None => self.ready.push_back(request),
         }
     }
 
     fn end(&mut self, (reach, again): Ended) {
-        let Some(busy) = self.busy.remove(&reach) else { return };
+        let Some(busy) = self.busy.get_mut(&reach) else { return };
+        busy.behind.extend(again);
+        busy.holders -= 1;
+        if busy.holders > 0 {
+            return;
+        }
         // These requests are older than all those in `shard_wide`.
-        self.ready.extend(again.into_iter().chain(busy.behind));
+        let mut freed = Vec::from(std::mem::take(&mut busy.behind));
+        freed.sort_by_key(|request| request.ticket);
+        self.busy.remove(&reach);
+        freed.into_iter().for_each(|request| self.enqueue(request));
         if self.busy.is_empty() {
             self.ready.append(&mut self.shard_wide);
         }

@@ -11,7 +11,8 @@ use crate::planted;
 use crate::read::follower::Freshness;
 use crate::request::{Answer, ReadMode, ScriptRequest, Submission};
 use crate::scripts::cost::ScriptCost;
-use crate::scripts::queue::{ByReach, ScriptQueue};
+use crate::scripts::grouping::{Requests, Round};
+use crate::scripts::queue::ScriptQueue;
 use crate::scripts::replay::Replay;
 use crate::scripts::settlement::{Outcome, Placed, Settlement};
 use crate::scripts::speculation::{Group, Trials};
@@ -21,7 +22,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use weir_env::time::{Duration, Instant, timeout};
-use weir_script::Reach;
 use weir_stream::cold::Access;
 
 /// The batcher abandons a round that takes longer than this, which happens if a script calls a long command.
@@ -73,11 +73,12 @@ impl ScriptRounds {
         let (core, term) = (self.trials.core.clone(), placing.draft.term);
         let most = if may_split { self.cost.first_part(self.queue.ready()) } else { usize::MAX };
         let mut round = self.queue.take_round(horizon, most);
-        for requests in round.values_mut() {
+        for (_, requests) in &mut round.groups {
             redirect(requests, |request| request.tag.is_some_and(|tag| tag.term != term));
         }
-        let mut alone: Vec<_> =
-            round.extract_if(.., |_, requests| requests.front().is_none_or(runs_alone)).collect();
+        let mut later = VecDeque::new();
+        let mut alone = round.take_alone(runs_alone, &mut later);
+        self.queue.put_back(std::mem::take(&mut later));
         let mut placed = Placed {
             term,
             logged: Vec::new(),
@@ -86,7 +87,7 @@ impl ScriptRounds {
             pauses: Vec::new(),
         };
         let (mut all_placed, mut in_flight) = (true, None);
-        if !round.is_empty() {
+        if !round.groups.is_empty() {
             // Apply removes a proposal and changes the state under the state lock, so the clone and the
             // proposals are consistent.
             let (mut replay, bytes) = {
@@ -97,14 +98,22 @@ impl ScriptRounds {
             replay.include(placing.draft);
             placing.draft.predictions = Predictions::new(replay.epoch, placing.draft.next_position());
             let is_light = bytes + placing.draft.bytes() <= REPLAY_INLINE_BYTES_MAX;
-            let mut disturbed = false;
+            let (is_chained, mut disturbed) = (round.is_chained, false);
+            // Whether a group of a chained round has failed, and the keys on which blocked clients have been served.
+            let (mut is_broken, mut served) = (false, Vec::new());
             for mut group in self.run(round, replay, placing.draft.stamp.now_ms, is_light).await {
                 self.cost.record(group.len(), group.steps);
                 all_placed &= !group.has_outgrown;
+                is_broken |= served.contains(&group.reach);
+                if is_chained && is_broken {
+                    later.extend(group.postpone());
+                    continue;
+                }
                 let (position, prediction) = (placing.draft.next_position(), group.tried.take_prediction());
                 if let Some(refusal) = group.not_owned() {
                     placing.draft.predictions.push(position, None);
-                    self.queue.put_back(std::mem::take(&mut group.left));
+                    is_broken = true;
+                    later.append(&mut group.left);
                     // The slot that has left the shard may belong to another request of the group, so return
                     // the pipelined requests instead of failing them.
                     group.give_back_pipelined();
@@ -122,17 +131,22 @@ impl ScriptRounds {
                     placing.draft.predictions.push(position, prediction.filter(|_| is_placed));
                 }
                 if logs && outcome.is_none() {
-                    all_placed = false;
-                    self.queue.put_back(group.discard());
+                    (all_placed, is_broken) = (false, true);
+                    later.extend(group.discard());
                     continue;
                 }
-                self.requeue(&mut group, &mut alone);
+                is_broken |= disturbed;
+                if placing.draft.next_position() > position + 1 {
+                    served.push(group.reach);
+                }
+                requeue(&mut group, &mut alone, &mut later);
                 match outcome {
                     Some(outcome) => placed.logged.push((group, outcome)),
                     None if group.len() > 0 => placed.read_only.push(group),
                     None => {}
                 }
             }
+            self.queue.put_back(later);
         }
         if !placed.read_only.is_empty() {
             // Read-only results need leadership to be confirmed. If the draft has commands, its commit does
@@ -156,42 +170,39 @@ impl ScriptRounds {
 
     /// Serves the scripts that a follower may run, and redirects the others.
     pub(crate) async fn on_follower(&mut self) {
-        let mut round = self.queue.take_round(u64::MAX, usize::MAX);
-        round
-            .values_mut()
-            .for_each(|requests| redirect(requests, |request| request.mode == ReadMode::Leader));
-        let mut alone: Vec<_> =
-            round.extract_if(.., |_, requests| requests.front().is_none_or(runs_alone)).collect();
+        let mut requests = self.queue.take_round(u64::MAX, usize::MAX).into_requests().collect();
+        redirect(&mut requests, |request| request.mode == ReadMode::Leader);
+        // None of the remaining requests is ordered by its connection, so the round is not chained.
+        let (mut round, mut later) = (Round::of(requests), VecDeque::new());
+        let mut alone = round.take_alone(runs_alone, &mut later);
         let mut failed = self.run_on_follower(round, &mut alone, false).await;
-        if !failed.is_empty() && matches!(timeout!(CATCH_UP_MAX, self.freshness.catch_up()).await, Ok(true)) {
+        if !failed.groups.is_empty()
+            && matches!(timeout!(CATCH_UP_MAX, self.freshness.catch_up()).await, Ok(true))
+        {
             failed = self.run_on_follower(failed, &mut alone, true).await;
         }
-        alone.extend(failed);
+        alone.extend(failed.groups);
         alone.into_iter().for_each(|(reach, requests)| self.queue.run_alone(reach, requests, None));
     }
 
     /// Runs a round on the follower's state. Returns the requests whose errors may be caused by replication
     /// lag, unless the replica has just `caught_up`.
-    async fn run_on_follower(
-        &mut self,
-        round: ByReach,
-        alone: &mut Vec<(Reach, VecDeque<ScriptRequest>)>,
-        caught_up: bool,
-    ) -> ByReach {
-        let mut failed = ByReach::new();
-        if !round.is_empty()
+    async fn run_on_follower(&mut self, round: Round, alone: &mut Vec<Requests>, caught_up: bool) -> Round {
+        let (mut failed, mut later) = (Round::default(), VecDeque::new());
+        if !round.groups.is_empty()
             && let Some((machine, now_ms)) = self.freshness.copy().await
         {
             for mut group in self.run(round, Replay::of(machine), now_ms, false).await {
                 if !caught_up && group.may_have_lagged() {
-                    failed.insert(group.reach, group.discard());
+                    failed.groups.push((group.reach, group.discard()));
                     continue;
                 }
-                self.requeue(&mut group, alone);
+                requeue(&mut group, alone, &mut later);
                 self.settlement.on_follower(group);
             }
+            self.queue.put_back(later);
         } else {
-            round.into_values().flatten().for_each(|request| request.fail(Answer::Moved));
+            round.into_requests().for_each(|request| request.fail(Answer::Moved));
         }
         failed
     }
@@ -199,10 +210,12 @@ impl ScriptRounds {
     /// Runs a round on the state that `replay` produces. Switching threads costs more than most rounds, so
     /// the round runs on this thread unless it may be slow. Returns no groups if it exceeds
     /// [`ROUND_WAIT_MAX`].
-    async fn run(&mut self, round: ByReach, mut replay: Replay, now_ms: u64, is_light: bool) -> Vec<Group> {
-        let (trials, mut round) = (self.trials.clone(), Vec::from_iter(round));
-        // Run the oldest requests first, because the round may run out of time.
-        round.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
+    async fn run(&mut self, mut round: Round, mut replay: Replay, now_ms: u64, is_light: bool) -> Vec<Group> {
+        let trials = self.trials.clone();
+        if !round.is_chained {
+            // Run the oldest requests first, because the round may run out of time.
+            round.groups.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
+        }
         let may_block = !is_light || self.met_long_command.is_some_and(|at| at.elapsed() < OFF_THREAD_FOR);
         if !may_block && replay.advance(&trials.core, true) {
             // Only a round without long commands keeps its results, because such a command may copy a large value.
@@ -213,7 +226,10 @@ impl ScriptRounds {
             }
             return groups;
         }
-        let reaches = round.iter().map(|(reach, _)| *reach).collect();
+        let users = |(reach, requests): &Requests| {
+            (*reach, requests.iter().filter_map(|request| request.connection).collect())
+        };
+        let users = round.groups.iter().map(users).collect();
         let mut running = self.trials.off_thread(move || {
             replay.advance(&trials.core, false);
             trials.run_round(round, trials.trial(replay.machine, now_ms, Access::Cached))
@@ -221,7 +237,7 @@ impl ScriptRounds {
         match timeout!(ROUND_WAIT_MAX, &mut running).await {
             Ok(groups) => groups.unwrap_or_default(),
             Err(_) => {
-                self.queue.abandon(reaches, running);
+                self.queue.abandon(users, running);
                 Vec::new()
             }
         }
@@ -250,13 +266,12 @@ impl ScriptRounds {
         draft.extend(core, arranged);
         Some(outcome)
     }
+}
 
-    /// Queues the requests of a group that did not run again. If the first is a long script, they go to
-    /// `alone`.
-    fn requeue(&mut self, group: &mut Group, alone: &mut Vec<(Reach, VecDeque<ScriptRequest>)>) {
-        let left = std::mem::take(&mut group.left);
-        if group.met_long { alone.push((group.reach, left)) } else { self.queue.put_back(left) }
-    }
+/// Moves the requests of a group that did not run to `later`, or to `alone` if the first is a long script.
+fn requeue(group: &mut Group, alone: &mut Vec<Requests>, later: &mut VecDeque<ScriptRequest>) {
+    let mut left = std::mem::take(&mut group.left);
+    if group.met_long { alone.push((group.reach, left)) } else { later.append(&mut left) }
 }
 
 fn runs_alone(request: &ScriptRequest) -> bool {

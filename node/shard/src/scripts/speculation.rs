@@ -6,6 +6,7 @@ use crate::planted;
 use crate::read::follower::may_be_lag;
 use crate::request::tag::{Mark, SCRIPT_REPLY_BYTES_MAX};
 use crate::request::{Answer, Pipelined, ScriptRequest};
+use crate::scripts::grouping::Round;
 use crate::state::Core;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -133,20 +134,24 @@ impl Trials {
         self.spawn.compute("script", work)
     }
 
-    /// Runs a round of short requests, one group per reach. The reaches must not overlap.
-    pub(crate) fn run_round(
-        &self,
-        requests: impl IntoIterator<Item = (Reach, VecDeque<ScriptRequest>)>,
-        mut trial: Trial,
-    ) -> Vec<Group> {
+    /// Runs a round of short requests, and returns each of its groups.
+    pub(crate) fn run_round(&self, round: Round, mut trial: Trial) -> Vec<Group> {
         let room_min = trial.memory_room().map_or(0, |room| room.saturating_sub(unapplied_bytes_max(room)));
         let until = RoundEnd { at: Instant::now() + ROUND_TIME_MAX, room_min };
         let progress = Progress::up_to(SHORT_STEPS);
-        let run = |(at, (reach, left))| match at > 0 && until.is_reached(&trial) {
-            true => Group::new(reach, left, trial.now_ms()),
-            false => self.run_group(reach, left, &mut trial, &progress, Some(until)),
-        };
-        requests.into_iter().enumerate().map(run).collect()
+        let mut groups: Vec<Group> = Vec::with_capacity(round.groups.len());
+        for (reach, left) in round.groups {
+            let has_ended = groups.last().is_some_and(|last| {
+                let is_repeat = || groups.iter().any(|group| group.reach == reach);
+                until.is_reached(&trial)
+                    || round.is_chained && (!last.left.is_empty() || !trial.is_predicting() && is_repeat())
+            });
+            groups.push(match has_ended {
+                true => Group::new(reach, left, trial.now_ms()),
+                false => self.run_group(reach, left, &mut trial, &progress, Some(until)),
+            });
+        }
+        groups
     }
 
     /// Runs requests in order, until one has to wait for a later group. In a round, none but the first starts after
@@ -371,6 +376,11 @@ impl Group {
             Reply::Array(replies) => replies.iter().any(may_be_lag),
             reply => may_be_lag(reply),
         })
+    }
+
+    /// Like [`Group::discard`], where another group is the cause, so that it does not count against these requests.
+    pub(crate) fn postpone(self) -> impl Iterator<Item = ScriptRequest> {
+        self.ran.into_iter().map(|(request, _)| request).chain(self.left)
     }
 
     /// Discards the results, and returns all requests in their original order.

@@ -244,7 +244,7 @@ impl Batcher {
             }
         }
         while self.scripts.queue.ready() > 0 {
-            for request in self.scripts.queue.take_round(u64::MAX, usize::MAX).into_values().flatten() {
+            for request in self.scripts.queue.take_round(u64::MAX, usize::MAX).into_requests() {
                 if request.must_return() {
                     request.give_back();
                 } else {

@@ -454,7 +454,7 @@ impl Trial {
     }
 
     /// Returns the result for the keys touched so far. The trial may continue with other keys, but must not touch
-    /// these again.
+    /// these again unless it [is still predicting](Trial::is_predicting).
     pub fn take(&mut self) -> Tried {
         if self.tried.has_written()
             && let Some(signals) = self.signals.as_mut().map(core::mem::take)
@@ -464,6 +464,11 @@ impl Trial {
             self.tried.prediction = Some(Prediction { before, machine, signals, has_events });
         }
         core::mem::take(&mut self.tried)
+    }
+
+    /// Whether the trial's state, including its versions, is exactly the one that apply will reach.
+    pub fn is_predicting(&self) -> bool {
+        self.signals.is_some()
     }
 
     /// Calls `read` with `database` selected, which is cheaper than a view of that database.
