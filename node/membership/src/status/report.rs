@@ -72,6 +72,8 @@ pub(super) struct Report {
     pub(super) charged_bytes: Option<u64>,
     /// The guarded commits that it has refused since it started.
     pub(super) commits_refused: u64,
+    /// The groups whose fan-outs it has recently refused.
+    pub(super) groups_with_waiting_fan_outs: u64,
     /// By group number.
     pub(super) replicas: BTreeMap<u32, Replica>,
 }
@@ -160,6 +162,7 @@ impl<'a> Reporter<'a> {
             membership_version: map.membership.version,
             charged_bytes: Some(self.shards.charged_bytes()),
             commits_refused: self.shards.commits_refused(),
+            groups_with_waiting_fan_outs: self.shards.groups_with_waiting_fan_outs(),
             replicas,
         }
     }

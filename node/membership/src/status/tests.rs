@@ -128,6 +128,14 @@ fn headroom_counts_the_shards_that_a_node_may_inherit() {
 }
 
 #[test]
+fn waiting_fan_outs_are_reported_although_the_node_is_not_full() {
+    let mut survey = healthy();
+    report(&mut survey, 1).groups_with_waiting_fan_outs = 1;
+    let status = summarize(&survey);
+    assert!(verdict(&status).2.contains(&"commits-refused") && status.is_settled());
+}
+
+#[test]
 fn a_node_is_out_of_memory_by_its_charged_bytes_and_does_not_hold_up_a_restart() {
     let mut survey = healthy();
     let resources = Resources { data_bytes: 600, memory_limit_bytes: Some(500), ..Resources::default() };

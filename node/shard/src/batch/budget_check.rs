@@ -38,6 +38,7 @@ struct Growth {
 struct Amounts {
     is_full: bool,
     has_quotas: bool,
+    checks_fan_outs: bool,
     free_bytes: u64,
     index_room: u64,
     commit_room: u64,
@@ -110,7 +111,9 @@ impl BudgetCheck {
                     && one.command.cost().needs_memory
                 {
                     shortage = Some(Shortage::Memory);
-                } else if growth.job_bytes.saturating_add(ahead_bytes) >= amounts.free_bytes {
+                } else if growth.job_bytes.saturating_add(ahead_bytes) >= amounts.free_bytes
+                    || growth.commit_bytes > 0 && amounts.checks_fan_outs
+                {
                     shortage = budget.exceeded_share(&one.command, &state.machine, ahead_bytes);
                 }
                 if growth.commit_bytes > 0
@@ -164,6 +167,7 @@ impl Amounts {
             is_full: budget.room(machine).is_none(),
             // Quotas that are no longer needed may be removed ahead of these writes.
             has_quotas: machine.bookkeeping().quotas > 0 && budget.needs_quotas(machine),
+            checks_fan_outs: budget.may_refuse_fan_outs(machine),
             free_bytes: budget.free_bytes(machine),
             index_room: budget.index_room(machine),
             commit_room: budget.commit_room(machine),

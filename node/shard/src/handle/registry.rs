@@ -130,6 +130,12 @@ impl Shards {
         self.all().iter().map(|shard| shard.0.core.metrics.commits_refused.get()).sum()
     }
 
+    /// The number of groups whose fan-outs these replicas have recently refused.
+    #[doc(hidden)]
+    pub fn groups_with_waiting_fan_outs(&self) -> u64 {
+        self.all().iter().map(|shard| shard.0.core.refused_fan_outs.recent().len() as u64).sum()
+    }
+
     /// Serves [`Rpc::Blocks`](weir_cluster::rpc::Rpc::Blocks) to a verified member.
     ///
     /// # Errors

@@ -1,7 +1,8 @@
 //! Decides whether a *fan-out*, a commit that submits several jobs, must wait for memory. See ADR 0064.
 //!
 //! The last of the memory is kept for the fan-outs of a stream's newest jobs. Those are the deepest in their tree, so a
-//! tree can always be worked off depth first.
+//! tree can always be worked off depth first. Jobs with an ordering key may wait behind further fan-outs of that key, and
+//! free nothing until those have passed. Half of the memory is therefore kept for one key at a time.
 
 use super::{Budget, JOB_BYTES, PROMISED_FREELY_DIVISOR, stream_at};
 use crate::command::{Command, Key, Xsettle, Xsubmit};
@@ -20,6 +21,8 @@ const HELD_PER_BYTE_LEFT_FOR_NEWEST: u64 = 64;
 const RECORD_BYTES: u64 = 200;
 /// The records of the newest jobs take about this fraction of `maxmemory`.
 const NEWEST_DIVISOR: u64 = 64;
+/// Once unfinished jobs take this fraction of `maxmemory`, only one ordering key at a time adds more.
+const ALL_KEYS_DIVISOR: u64 = 2;
 /// A stream in which no job was submitted or has ended for this long may be waiting for that commit.
 const STALLED_AFTER_MS: u64 = 10_000;
 /// The same for a stream with many ended records, which can be removed only after 100 s.
@@ -67,6 +70,15 @@ impl Budget {
         self.spare_bytes(machine).saturating_sub(self.pool_size() / 2) / JOB_BYTES
     }
 
+    /// Whether a fan-out may be refused although the node has [free bytes](Budget::free_bytes).
+    pub fn may_refuse_fan_outs(&self, machine: &Machine) -> bool {
+        self.exceeds_share_of_keys(machine.bookkeeping().promised_bytes)
+    }
+
+    fn exceeds_share_of_keys(&self, bytes: u64) -> bool {
+        bytes > self.memory.bytes_max / ALL_KEYS_DIVISOR
+    }
+
     /// Whether `commit` must wait with its submissions. Earlier writes may add `unapplied_bytes`.
     pub(super) fn refuses_fan_outs(
         &self,
@@ -87,25 +99,28 @@ impl Budget {
             let own = guard.filter(|(other, guard)| other == database && guard.key == *key);
             let fan_out = FanOut {
                 bytes: fan_outs.jobs * RECORD_BYTES,
-                rank: self.rank(stream, own.map(|(_, guard)| guard)),
+                rank: self.rank(stream, own.map(|(_, guard)| guard), machine),
             };
             self.refuses_fan_out(stream, fan_out, unapplied_bytes, machine)
         })
     }
 
-    fn rank(&self, stream: &Stream, guard: Option<&Xsettle>) -> Rank {
+    fn rank(&self, stream: &Stream, guard: Option<&Xsettle>, machine: &Machine) -> Rank {
         let Some(records) = stream.records() else { return Rank::Newest };
         let entry =
             guard.and_then(|guard| guard.receipts.iter().map(|receipt| receipt.id).max()).unwrap_or_default();
         if !records.has_more_after(entry, self.newest_jobs()) {
             return Rank::Newest;
         }
-        let is_ahead = guard.and_then(|guard| {
-            let group = stream.groups.get(&guard.group)?;
-            let mut newest = records.queued_before(EntryId::MAX).take(self.newest_jobs() as usize);
-            Some(group.index()?.holds_back(entry, newest.find(|id| group.pending().get(*id).is_none())?))
-        });
-        if is_ahead == Some(true) { Rank::AheadOfNewest } else { Rank::Older }
+        let group = guard.and_then(|guard| stream.groups.get(&guard.group));
+        let flow = group.and_then(|group| group.index()).filter(|flow| flow.has_ordered_key(entry));
+        let Some((group, flow)) = group.zip(flow) else { return Rank::Older };
+        let mut newest = records.queued_before(EntryId::MAX).take(self.newest_jobs() as usize);
+        let newest = newest.find(|id| group.pending().get(*id).is_none());
+        // If the newest job's key cannot use its turn, the next key to commit takes it over.
+        let has_turn = newest.is_some_and(|id| flow.holds_back(entry, id) || flow.has_paused_key(id))
+            || !has_progress_within(records, STALLED_WITH_ENDED_AFTER_MS, machine);
+        if has_turn { Rank::AheadOfNewest } else { Rank::InOtherKey }
     }
 
     /// A fan-out waits because it would take the last memory from other clients, or because other jobs are freeing some.
@@ -116,6 +131,11 @@ impl Budget {
         unapplied_bytes: u64,
         machine: &Machine,
     ) -> bool {
+        if fan_out.rank == Rank::InOtherKey
+            && self.exceeds_share_of_keys(stream.records().map_or(0, Records::unfinished_bytes))
+        {
+            return true;
+        }
         let (weight, room) = (self.promised_weight(stream, machine), self.room(machine));
         if weight <= self.memory.bytes_max / PROMISED_FREELY_DIVISOR {
             return false;
@@ -126,7 +146,9 @@ impl Budget {
         // The newest ended records are kept even on a full node.
         let removable = ended.saturating_sub(self.ended_share());
         if self.is_to_blame(weight) {
-            if fan_out.rank != Rank::Older && left > fan_out.bytes + weight / HELD_PER_BYTE_LEFT_FOR_NEWEST {
+            if matches!(fan_out.rank, Rank::Newest | Rank::AheadOfNewest)
+                && left > fan_out.bytes + weight / HELD_PER_BYTE_LEFT_FOR_NEWEST
+            {
                 return false;
             }
             if room.is_some() {
@@ -136,13 +158,16 @@ impl Budget {
         }
         let is_freeing = |records: &Records| {
             let patience_ms = if removable > 0 { STALLED_WITH_ENDED_AFTER_MS } else { STALLED_AFTER_MS };
-            let is_recent = |at_ms: u64| machine.last_stamp_ms() < at_ms.saturating_add(patience_ms);
             // A few jobs that keep submitting their successors make progress for ever, but free nothing.
             (removable > 0 || fan_out.rank != Rank::Newest || self.is_to_blame(weight))
-                && records.last_progress_ms().is_some_and(is_recent)
+                && has_progress_within(records, patience_ms, machine)
         };
         weight / HELD_PER_BYTE_LEFT > left && stream.records().is_some_and(is_freeing)
     }
+}
+
+fn has_progress_within(records: &Records, time_ms: u64, machine: &Machine) -> bool {
+    records.last_progress_ms().is_some_and(|at_ms| machine.last_stamp_ms() < at_ms.saturating_add(time_ms))
 }
 
 /// A commit, as one of the streams to which it submits sees it.
@@ -159,5 +184,7 @@ enum Rank {
     Newest,
     /// The newest waiting one waits for it in their ordering key. Only one key at a time thus gets the last of the memory.
     AheadOfNewest,
+    /// It is older, and has another ordering key.
+    InOtherKey,
     Older,
 }

@@ -79,6 +79,16 @@ impl Flow {
         own.map(|(_, mark)| mark.count.min(self.deferred())).sum()
     }
 
+    /// Whether the entry is known to have an ordering key whose jobs run one at a time.
+    pub(crate) fn has_ordered_key(&self, entry: EntryId) -> bool {
+        self.tag_of(entry).and_then(|tag| self.gate(tag.key)).is_some_and(|gate| gate.is_ordered())
+    }
+
+    /// Whether the entry is known to have an ordering key that is paused or blocked by a dead letter.
+    pub(crate) fn has_paused_key(&self, entry: EntryId) -> bool {
+        self.tag_of(entry).and_then(|tag| self.gate(tag.key)).is_some_and(|gate| gate.is_paused())
+    }
+
     /// Whether `later` is known to wait for `entry`, because both have the same ordered key. If it is deferred, that is known
     /// only of the last entry of the lane.
     pub(crate) fn holds_back(&self, entry: EntryId, later: EntryId) -> bool {

@@ -112,7 +112,8 @@ impl Node {
                     delay_ms: Some(1 << 30),
                     ..settling(self.failure, &[receipt])
                 }));
-            } else if BUDGET.free_bytes(machine) == 0 && BUDGET.exceeded_share(&commit, machine, 0).is_some()
+            } else if (BUDGET.free_bytes(machine) == 0 || BUDGET.may_refuse_fan_outs(machine))
+                && BUDGET.exceeded_share(&commit, machine, 0).is_some()
             {
                 self.refusals += 1;
                 self.apply(&xsettle(Xsettle {
@@ -171,9 +172,27 @@ fn a_tree_whose_inner_jobs_fill_the_memory_drains() {
 
 #[test]
 fn keys_with_several_fan_outs_each_drain_one_after_another() {
-    let mut node = Node::new(keyed(1, None), 400, 80, &[8]);
-    assert_eq!(node.drain(true), 400 * 9);
-    assert!(node.refusals > 0);
+    // With 10 keys, the records of each take about a quarter of the memory.
+    for keys in [80, 10] {
+        let mut node = Node::new(keyed(1, None), 400, keys, &[8]);
+        assert_eq!(node.drain(true), 400 * 9, "{keys} keys");
+        assert!(node.refusals > 0);
+    }
+}
+
+#[test]
+fn a_paused_key_leaves_its_turn_to_the_others() {
+    let mut node = Node::new(keyed(1, None), 400, 20, &[8]);
+    while node.refusals == 0 {
+        node.lead();
+        node.work();
+    }
+    let (newest, _) = node.commits.iter().max_by_key(|(_, commits)| commits.last().copied()).unwrap();
+    let newest = newest.clone();
+    node.apply(&crate::delivery::pause_key(&newest[2..], None));
+    node.drain(true);
+    node.commits.remove(&newest);
+    assert_eq!(node.finished(), 380 * 9);
 }
 
 #[test]
