@@ -155,6 +155,7 @@ bugs! {
     ReleaseTwice, "release-twice", "The repeated submission of a dependent job appends another entry";
     StoredJobsStayHeld, "stored-jobs-stay-held", "The leader never releases a held job whose fields have left its record";
     CancelSkipsDropped, "cancel-skips-dropped", "XCANCEL leaves the entry of a job that its group has skipped";
+    NoAdoption, "no-adoption", "A job of the missing default group does not pass to the group that takes it";
     EarlyCommit, "early-commit", "A job of a run commits although its predecessor is still pending";
     ReturnSpendsAttempt, "return-spends-attempt", "A job that is returned with UNSTARTED has used an attempt";
     AheadTakesAnything, "ahead-takes-anything", "XTAKE AHEAD also takes suspects and last attempts";

@@ -17,6 +17,7 @@ pub(crate) const NEW_JOBS_GET_TURNS: &str = "new_jobs_get_turns";
 pub(crate) const JOINT_RETRIES_ARE_FREE: &str = "joint_retries_are_free";
 pub(crate) const TASKS_ARE_HONORED: &str = "tasks_are_honored";
 pub(crate) const RECORDS_OUTLAST_RERUNS: &str = "records_outlast_reruns";
+pub(crate) const PROMOTED_JOBS_RUN: &str = "promoted_jobs_run";
 pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
 pub(crate) const ESTIMATES_ARE_KEPT: &str = "estimates_are_kept";
@@ -27,6 +28,7 @@ pub(crate) const MEMBER_RANGES_SPAN_SCORES: &str = "member_ranges_span_scores";
 pub(crate) const FOLLOWED_DATABASE: u8 = 4;
 
 const CREATE: &str = "XGROUP CREATE KEY g 0 MKSTREAM; XADD KEY 1 f a; XADD KEY 2 f b";
+const REQUIRE_LEVEL_10: &str = "return redis.call('XTAKE', KEYS[1], 'g', 'c', 'RETRIES', 'ALTERNATE')";
 const NEXT: &str = "XREADGROUP GROUP g c COUNT 1 STREAMS KEY >";
 
 #[derive(Debug, Clone, Copy)]
@@ -90,6 +92,9 @@ pub(crate) const TASKS: Kind = Kind { invariant: TASKS_ARE_HONORED, steps: repor
 
 /// Likewise.
 pub(crate) const RERUN: Kind = Kind { invariant: RECORDS_OUTLAST_RERUNS, steps: rerun_job, rounds_max: 1 };
+
+/// Likewise.
+pub(crate) const PROMOTE: Kind = Kind { invariant: PROMOTED_JOBS_RUN, steps: promote_job, rounds_max: 1 };
 
 /// Whether `reply` is as `expected`. After a leading `... `, the expected values may be anywhere in the reply.
 pub(crate) fn matches(expected: &str, reply: &str) -> bool {
@@ -266,7 +271,6 @@ fn report_task(rng: &mut StdRng) -> Vec<Step> {
 }
 
 fn rerun_job(rng: &mut StdRng) -> Vec<Step> {
-    const REQUIRE_LEVEL_10: &str = "return redis.call('XTAKE', KEYS[1], 'g', 'c', 'RETRIES', 'ALTERNATE')";
     const FINISH_AND_DIE: &str = "local function take() return redis.call('XTAKE', KEYS[1], 'g', 'c')[1][4] end \
         redis.call('XSETTLE', KEYS[1], 'g', 'DONE', 'NOTE', 'result', string.rep('x', 70000), 'RECEIPTS', 1, take()) \
         return redis.call('XSETTLE', KEYS[1], 'g', 'FATAL', 'RECEIPTS', 1, take())";
@@ -291,6 +295,25 @@ fn rerun_job(rng: &mut StdRng) -> Vec<Step> {
         Script(REQUIRE_LEVEL_10, "nil"),
     ];
     [start, if rng.random_bool(0.5) { replay } else { rewind }].concat()
+}
+
+fn promote_job(rng: &mut StdRng) -> Vec<Step> {
+    const FINISH: &str = "local job = redis.call('XTAKE', KEYS[1], 'g', 'c')[1] \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'DONE', 'RECEIPTS', 1, job[4])";
+    let submissions = [
+        Write("XSUBMIT KEY g job IN 3600000 FIELDS 1 f a", "job added"),
+        Write("XSUBMIT KEY workers job IN 3600000 FIELDS 1 f a", "job added"),
+    ];
+    vec![
+        Write("XGROUP CREATE KEY g 0 MKSTREAM", "OK"),
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000; XCFGSET KEY RETAIN-UNACKED yes", "OK"),
+        Script(REQUIRE_LEVEL_10, "nil"),
+        *pick(rng, &submissions),
+        Write("XPROMOTE KEY job", "1"),
+        Await("XJOB KEY IDS 1 job", "... state waiting"),
+        Script(FINISH, "ok"),
+        Read("XJOB KEY IDS 1 job", "... group g state done"),
+    ]
 }
 
 fn replace_timer(rng: &mut StdRng) -> Vec<Step> {

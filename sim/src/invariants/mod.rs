@@ -160,7 +160,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 118] = [
+pub(crate) const WORDS: [(&str, &str); 119] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (tables_agree::NAME, "a replica's counters and indexes equal a recount, and each job is in one place"),
@@ -368,6 +368,10 @@ pub(crate) const WORDS: [(&str, &str); 118] = [
     (
         drills::RECORDS_OUTLAST_RERUNS,
         "a replay finds the inputs of its job, and a rewind runs no cancelled job",
+    ),
+    (
+        drills::PROMOTED_JOBS_RUN,
+        "XPROMOTE releases a scheduled job, and a job of the missing default group ends in the group that takes it",
     ),
     (drills::ESTIMATES_ARE_KEPT, "a HyperLogLog counts all that was added or merged"),
     (drills::SMALL_CAPS_HOLD, "MAXLEN ~ leaves at most twice its length"),

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 134] = [
+const TOPICS: [(&str, &str); 135] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -66,6 +66,7 @@ const TOPICS: [(&str, &str); 134] = [
     ("joint_retries_are_free", "delivery"),
     ("tasks_are_honored", "delivery"),
     ("records_outlast_reruns", "delivery"),
+    ("promoted_jobs_run", "delivery"),
     ("timers_are_replaced", "time"),
     ("expiry_pauses_per_database", "time"),
     ("ids_increase", "ordering"),
@@ -175,7 +176,7 @@ mod tests {
     use std::{collections::BTreeSet, path::Path};
 
     use super::*;
-    use crate::invariants::drills::{ALTERNATE, JOINT, KINDS, REFUND, RERUN, TASKS};
+    use crate::invariants::drills::{ALTERNATE, JOINT, KINDS, PROMOTE, REFUND, RERUN, TASKS};
 
     /// Files of invariants: name and text.
     fn files() -> Vec<(String, String)> {
@@ -215,8 +216,10 @@ mod tests {
         let names: BTreeSet<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
         let mut expected: BTreeSet<&str> = TOPICS.iter().map(|(name, _)| *name).collect();
         // These check against a model or known replies, and the integration tests break them with planted bugs.
-        let drills =
-            KINDS.into_iter().chain([REFUND, ALTERNATE, JOINT, TASKS, RERUN]).map(|kind| kind.invariant);
+        let drills = KINDS
+            .into_iter()
+            .chain([REFUND, ALTERNATE, JOINT, TASKS, RERUN, PROMOTE])
+            .map(|kind| kind.invariant);
         for name in [crate::invariants::LOG, crate::invariants::RAFT_GROUP].into_iter().chain(drills) {
             assert!(!bugs(name).is_empty(), "{name}");
             expected.remove(name);

@@ -94,6 +94,7 @@ impl Bug {
             | ServerBug::IgnoreTasks
             | ServerBug::IgnoreOwnAttempts
             | ServerBug::CancelSkipsDropped
+            | ServerBug::NoAdoption
             | ServerBug::IgnoreReplace
             | ServerBug::MergeNothing
             | ServerBug::TrimWholeBlocks
@@ -269,6 +270,7 @@ impl Bug {
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
             ServerBug::NoAlternation => &["new_jobs_get_turns"],
             ServerBug::CancelSkipsDropped => &["records_outlast_reruns"],
+            ServerBug::NoAdoption => &["promoted_jobs_run"],
             ServerBug::NoJointRetries => &["joint_retries_are_free"],
             ServerBug::IgnoreTasks | ServerBug::IgnoreOwnAttempts => &["tasks_are_honored"],
             ServerBug::NoRefund => &["rates_are_refunded"],

@@ -59,8 +59,15 @@ pub(super) async fn run(me: Worker, kind: Kind) {
 /// Runs the drills for blocked readers, refunds, alternating takes, joint retries, tasks and reruns once the faults are over.
 pub(super) async fn run_after_faults(me: Worker) {
     let mut driller = Driller::new(me);
-    for kind in [drills::WAKE, drills::REFUND, drills::ALTERNATE, drills::JOINT, drills::TASKS, drills::RERUN]
-    {
+    for kind in [
+        drills::WAKE,
+        drills::REFUND,
+        drills::ALTERNATE,
+        drills::JOINT,
+        drills::TASKS,
+        drills::RERUN,
+        drills::PROMOTE,
+    ] {
         driller.drill(kind).await;
     }
 }

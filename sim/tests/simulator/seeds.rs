@@ -455,6 +455,7 @@ mod system {
             "no-alternation",
             "no-joint-retries",
             "cancel-skips-dropped",
+            "no-adoption",
             "ignore-replace",
             "pause-all-databases",
         ] {

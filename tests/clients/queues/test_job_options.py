@@ -34,11 +34,16 @@ def test_a_record_follows_the_group_that_gets_its_job(app, queue):
     assert [queue.job(each).result("0s") for each in ids] == ["mail.send", "bills.pay"]
 
 
-def test_the_jobs_of_a_commit_follow_their_worker_and_earlier_ones_cause_a_warning(app, queue):
-    queue.submit({})
-    queue.submit({"fan_out": 2}, id="book", group="mail")
+def test_jobs_that_were_submitted_before_any_worker_started_follow_their_worker(app, queue):
+    queue.submit({"result": 7}, id="early")
+    queue.submit({"fan_out": 2}, id="book")
+    assert "end as dropped" not in app.drain(group="mail").log
+    assert [queue.job(each).result("0s") for each in ("early", "book:all")] == [7, [0, 1]]
+
+
+def test_the_first_worker_warns_about_the_jobs_of_a_missing_group(app, queue):
+    queue.submit({}, group="bills")
     assert "will run here, but end as dropped" in app.drain(group="mail").log
-    assert queue.job("book:all").result("0s") == [0, 1]
 
 
 def test_a_job_is_found_and_cancelled_by_its_name(app, db, queue):

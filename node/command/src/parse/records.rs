@@ -1,4 +1,4 @@
-//! XSUBMIT, XJOB, XCANCEL and XINFO JOBS, and the notes of XSETTLE.
+//! XSUBMIT, XJOB, XCANCEL, XPROMOTE and XINFO JOBS, and the notes of XSETTLE.
 
 use super::policy::{duration, period, unsigned};
 use super::timers::{due_at, due_in};
@@ -144,6 +144,10 @@ pub(crate) fn xjob(args: &[Bytes]) -> Parsed {
 
 pub(crate) fn xcancel(args: &[Bytes]) -> Parsed {
     Ok(write(&args[1], RecordCommand::Cancel(counted_ids(&args[2..])?)))
+}
+
+pub(crate) fn xpromote(args: &[Bytes]) -> Parsed {
+    Ok(write(&args[1], RecordCommand::Promote(label("a job ID", &args[2])?)))
 }
 
 pub(crate) fn xinfo(args: &[Bytes]) -> Parsed {

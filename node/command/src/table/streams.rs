@@ -155,6 +155,13 @@ row("xsettle", -4, WRITE | FAST, ONE, Update, jobs::xsettle).doc(STREAM, REDIS_V
         "Cancels jobs that have records, and returns their states.",
         "key IDS count id [id ...]",
     ),
+    row("xpromote", 3, WRITE | FAST, ONE, Update, records::xpromote).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(log N), N being the job records of the stream",
+        "Ends the delay of a scheduled job that has a record.",
+        "key id",
+    ),
     row("xclaim", -6, WRITE | FAST, ONE, Update, pending::xclaim).doc(
         STREAM,
         "5.0.0",

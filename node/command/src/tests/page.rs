@@ -15,7 +15,7 @@ This page lists every Redis 8.10 command and whether Weir supports it. Supported
 except as described in [Compatibility](../compatibility.md). Weir adds [`WEIR`](../operations.md#the-weir-command),
 [`XGROUP POLICY`, `XINFO POLICY` and `XSCHEDULE`](../retries.md),
 [`XTAKE`, `XSETTLE` and `XINFO ENTRY`](../receipts.md), [`XGROUP REPLAY`](queues.md),
-[`XSUBMIT`, `XJOB`, `XCANCEL` and `XINFO JOBS`](job-records.md),
+[`XSUBMIT`, `XJOB`, `XCANCEL`, `XPROMOTE` and `XINFO JOBS`](job-records.md),
 [`CLIENT SESSION`, `CLIENT REVOKE`](consistency.md#sessions), [`CLIENT ADOPT`](consistency.md#wait-and-waitaof), and
 [`XGROUP PAUSE`, `XGROUP RESUME`, `XINFO FLOW` and `XINFO KEYS`](../keys.md).
 ";

@@ -8,13 +8,14 @@ use weir_stream::delivery::{
 };
 use weir_stream::{AddId, Command, Key, Machine, Op, Query, Reply, Stamp, Xadd};
 
-pub(super) const BUGS: [Bug; 6] = [
+pub(super) const BUGS: [Bug; 7] = [
     Bug::DeletedJobIsDone,
     Bug::CommitAfterCancel,
     Bug::NameOutlivesJob,
     Bug::ReleaseEarly,
     Bug::ReleaseTwice,
     Bug::CancelSkipsDropped,
+    Bug::NoAdoption,
 ];
 
 /// No query returns a job's unique name, so the bug that needs it keeps it in this note.
@@ -59,6 +60,9 @@ pub(super) fn alter(machine: &mut Machine, stamp: Stamp, command: &mut Command) 
 }
 
 fn alter_submission(machine: &mut Machine, stamp: Stamp, key: &Key, submit: &mut Xsubmit) {
+    if planted(Bug::NoAdoption) && submit.group == "workers" {
+        submit.group = "nobody".into();
+    }
     match &mut submit.relation {
         Some(JobRelation::Unique(name)) if planted(Bug::NameOutlivesJob) => {
             submit.notes.push((NAME_NOTE.into(), name.clone()));

@@ -33,6 +33,8 @@ pub enum RecordCommand {
     Save(Saving),
     /// Proposed by the leader from format level 10 on: appends the held jobs that wait for it.
     Release(Vec<ReleasedJob>),
+    /// XPROMOTE, with the job ID, from format level 10 on.
+    Promote(Bytes),
 }
 
 /// How a leader that lacks memory or disk space frees some in the records of a stream, from the least loss to the most.
@@ -145,7 +147,7 @@ impl RecordCommand {
     pub(crate) fn format(&self) -> Format {
         match self {
             Self::Submit(_) | Self::Cancel(_) | Self::Configure(_) | Self::Shrink(_) => Format::Level9,
-            Self::Save(_) | Self::Release(_) => Format::Level10,
+            Self::Save(_) | Self::Release(_) | Self::Promote(_) => Format::Level10,
         }
     }
 
@@ -162,6 +164,7 @@ impl RecordCommand {
                 job.group.len() + job.id.len() + relation + notes_weight(&job.notes) + all(&job.fields)
             }
             Self::Cancel(ids) => all(ids),
+            Self::Promote(id) => id.len(),
             Self::Release(jobs) => {
                 jobs.iter().map(|job| 16 + job.fields.as_ref().map_or(0, Bytes::len)).sum()
             }

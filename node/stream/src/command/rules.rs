@@ -161,6 +161,9 @@ pub enum Rule {
     ExpeditedJobs,
     /// The leader may have the window of KEYRATE stored by hashes. Before, each key in it stayed in the index.
     HashedUsage,
+    /// A job that was submitted for the default group, which the queue lacks, passes to the group that takes it. Before,
+    /// it ran without a record, and ended as `dropped`.
+    GroupsAdoptJobs,
 }
 
 impl Rule {
@@ -215,6 +218,7 @@ impl Rule {
             | Rule::RecordsOutlastReruns
             | Rule::ExpeditedJobs
             | Rule::HashedUsage
+            | Rule::GroupsAdoptJobs
             | Rule::UniqueSkipsExpired => Rules::Level10,
         }
     }

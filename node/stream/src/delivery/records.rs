@@ -1,4 +1,4 @@
-//! XSUBMIT, XCANCEL, and the retention of job records.
+//! XSUBMIT, XCANCEL, XPROMOTE, and the retention of job records.
 
 use crate::command::{JobRelation, Key, RecordCommand, Saving, StreamConfig, Xsubmit};
 use crate::machine::{EventClass, Machine, Unit};
@@ -23,6 +23,7 @@ impl Machine {
         match command {
             RecordCommand::Submit(submit) => self.xsubmit(unit, key, submit),
             RecordCommand::Cancel(ids) => self.xcancel(unit, key, ids),
+            RecordCommand::Promote(id) => self.xpromote(unit, key, id),
             RecordCommand::Configure(config) => self.configure_stream(unit, key, config),
             _ if self.records_at(key).is_none() => Ok(int(0)),
             RecordCommand::Shrink(bytes) => {
@@ -104,6 +105,22 @@ impl Machine {
             states(Some(stream))
         });
         reply.ok_or_else(Refusal::no_such_key)
+    }
+
+    fn xpromote(&mut self, unit: &mut Unit, key: &Key, id: &[u8]) -> Result<Reply, Refusal> {
+        let now_ms = unit.now_ms;
+        let found = self.keyspace.stream(key)?.and_then(Stream::records).and_then(|records| records.find(id));
+        let Some((number, _)) =
+            found.filter(|(_, record)| record.is_scheduled() && !record.has_expired(now_ms))
+        else {
+            return Ok(int(0));
+        };
+        unit.event(EventClass::Stream, "xpromote", key);
+        self.change_records(unit, key, Work::Changes, |stream, pass| {
+            touch(stream);
+            stream.promote_job(number, pass);
+        });
+        Ok(int(1))
     }
 
     fn configure_stream(

@@ -126,6 +126,7 @@ impl Machine {
                         _ => JOB_STEPS,
                     },
                     RecordCommand::Cancel(ids) => ids.len() as u64 * JOB_STEPS,
+                    RecordCommand::Promote(_) => JOB_STEPS,
                     RecordCommand::Configure(_) => whole(),
                     RecordCommand::Shrink(_) | RecordCommand::Save(_) | RecordCommand::Release(_) => 1,
                 },

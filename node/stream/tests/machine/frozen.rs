@@ -31,7 +31,7 @@ frozen! {
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
         Xtake Xsettle Repack XtakeWithin XsettleNoting Seal XtakeWithRetries;
-    RecordCommand: Submit Cancel Configure Shrink Save Release;
+    RecordCommand: Submit Cancel Configure Shrink Save Release Promote;
     Saving: Offload DropDetails Forget;
     JobRelation: Unique Debounce After;
     RecordQuery: Jobs Summary List Named;

@@ -61,15 +61,16 @@ async fn submitting_a_job_needs_write_access_and_reading_its_record_needs_read_a
         "XJOB jobs NOTES IDS 1 a",
         "XINFO JOBS jobs",
         "XCANCEL jobs IDS 1 a",
+        "XPROMOTE jobs a",
     ];
     for (rules, allowed) in [
-        ("+@stream ~jobs", [true; 4]),
-        ("+@stream ~other", [false; 4]),
-        ("+xadd +xrange +xdel ~jobs", [false; 4]),
-        ("+@stream %W~jobs", [true, false, false, false]),
-        ("+@stream %R~jobs", [false, true, true, false]),
-        ("+@read ~jobs", [false, true, true, false]),
-        ("+@write ~jobs", [true, false, false, true]),
+        ("+@stream ~jobs", [true; 5]),
+        ("+@stream ~other", [false; 5]),
+        ("+xadd +xrange +xdel ~jobs", [false; 5]),
+        ("+@stream %W~jobs", [true, false, false, false, false]),
+        ("+@stream %R~jobs", [false, true, true, false, false]),
+        ("+@read ~jobs", [false, true, true, false, false]),
+        ("+@write ~jobs", [true, false, false, true, true]),
     ] {
         script(admin, &format!("ACL SETUSER app reset on >pw +eval {rules} => OK")).await;
         script(user, "AUTH app pw => OK").await;

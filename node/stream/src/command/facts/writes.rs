@@ -452,6 +452,7 @@ impl Command {
                         on_all(adds(Added::Entries, 1, false))
                     }
                     RecordCommand::Cancel(_) | RecordCommand::Configure(_) => on_all(Impact::Takes),
+                    RecordCommand::Promote(_) => on_all(adds(Added::Entries, 1, false)),
                     RecordCommand::Release(jobs) => on_all(adds(Added::Entries, jobs.len() as u64, false)),
                     RecordCommand::Submit(_) | RecordCommand::Shrink(_) | RecordCommand::Save(_) => {}
                 },

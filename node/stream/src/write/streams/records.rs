@@ -11,12 +11,18 @@ impl Machine {
     /// deliver nothing, and its readers are woken by the sweeps that withdraw the rest.
     pub(super) fn expire_jobs(&mut self, unit: &mut Unit, key: &Key, group: &[u8]) -> bool {
         let now_ms = unit.now_ms;
-        let must_wait = |records: &Records| records.has_expired_jobs(now_ms) && records.follows(group);
-        if !self.records_at(key).is_some_and(must_wait) {
+        let must_wait = |machine: &Machine| {
+            let has_orphans =
+                || matches!(machine.keyspace.stream(key), Ok(Some(one)) if one.has_orphans(machine.rules));
+            machine.records_at(key).is_some_and(|records| {
+                records.has_expired_jobs(now_ms) && (records.follows(group) || has_orphans())
+            })
+        };
+        if !must_wait(self) {
             return true;
         }
         self.change_records(unit, key, Work::Expiries, |_, _| ());
-        !self.records_at(key).is_some_and(must_wait)
+        !must_wait(self)
     }
 
     /// Withdraws the expired jobs among those that a claim names.

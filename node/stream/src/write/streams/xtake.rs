@@ -7,9 +7,10 @@ use crate::command::{Ahead, GroupReadId, Key, ReadLimits, RetryOptions, Rule, Ru
 use crate::machine::{JobPhase, Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, JobHead, Refusal, Reply};
-use crate::stream::{EntryStore, Group, Part};
-use alloc::collections::BTreeSet;
+use crate::stream::{EntryStore, Group, Part, Work};
+use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
+use weir_types::EntryId;
 
 /// An ID that is older than this, or in the future, is taken to be a number that the producer chose, and not a time.
 const WAIT_MS_MAX: u64 = 365 * 86_400_000;
@@ -38,6 +39,7 @@ impl Machine {
         let (stream, group) = self.group(key, &read.group)?;
         let lease_ms = group.lease_ms().ok_or_else(|| Refusal::Text(NO_ACKWAIT.into()))?;
         let (has_records, has_jobs_aside) = (stream.records().is_some(), group.has_jobs_aside(options.tasks));
+        let has_orphans = has_records && stream.has_orphans(self.rules);
         if has_records && !self.expire_jobs(unit, key, &read.group) {
             return Ok(Reply::NilArray);
         }
@@ -45,7 +47,14 @@ impl Machine {
             if has_jobs_aside {
                 self.end_delays(unit, key, take, options.tasks);
             }
-            self.take_new(unit, key, take, options)
+            let (list, ids) = self.take_new(unit, key, take, options)?;
+            if has_orphans {
+                let rules = self.rules;
+                self.change_records(unit, key, Work::Changes, |stream, _| {
+                    ids.iter().for_each(|id| stream.adopt(&read.group, *id, rules));
+                });
+            }
+            Some(list)
         });
         if has_records {
             // The records follow the renewals of a repeated take, and the reply shows them.
@@ -116,7 +125,7 @@ impl Machine {
         key: &Key,
         take: &Xtake,
         options: TakeOptions<'_>,
-    ) -> Option<Entries> {
+    ) -> Option<(Entries, Vec<EntryId>)> {
         let TakeOptions { suspects, ahead, retries, .. } = options;
         let options = ReadOptions {
             suspects,
@@ -145,7 +154,7 @@ fn deliver_jobs(
     options: ReadOptions,
     ahead: Option<Ahead>,
     rules: Rules,
-) -> Option<Entries> {
+) -> Option<(Entries, Vec<EntryId>)> {
     let mut budget = Budget::new(ReadLimits { max_count: None, max_size: take.max_size });
     let mut taken = Delivered::default();
     let list = if let Some(ahead) = ahead {
@@ -165,5 +174,5 @@ fn deliver_jobs(
     let times_ms = unit.now_ms.saturating_sub(WAIT_MS_MAX)..=unit.now_ms;
     let new = ids.iter().filter(|id| times_ms.contains(&id.ms) && retries.binary_search(id).is_err());
     unit.time_jobs(&take.read.keys.first()?.0, &take.read.group, JobPhase::Waiting, new.map(|id| id.ms));
-    Some(list)
+    Some((list, ids))
 }

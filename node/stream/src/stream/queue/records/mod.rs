@@ -12,9 +12,11 @@
 //! | `ending` | ends and reopens a record, and updates the jobs that depend on it |
 //! | `retention` | shrinks and removes ended records |
 //! | `advance` | keeps the records and the queue in step |
-//! | `submit` | XSUBMIT |
+//! | `adoption` | passes the jobs of a missing default group to another |
+//! | `submit` | XSUBMIT and XPROMOTE |
 //! | `validate` | checks the invariants |
 
+mod adoption;
 mod advance;
 mod details;
 mod ending;

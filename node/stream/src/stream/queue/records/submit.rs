@@ -89,6 +89,16 @@ impl Records {
 }
 
 impl Stream {
+    /// XPROMOTE for a scheduled job. If it stays held for the leader, a submission with DEBOUNCE cannot postpone it again.
+    pub(crate) fn promote_job(&mut self, number: u64, pass: &mut Pass) {
+        self.records_mut().update(number, |record| {
+            let Phase::Held { latest_ms, .. } = &mut record.head.phase else { return };
+            *latest_ms = pass.now_ms.min(*latest_ms);
+            record.head.due_ms = pass.now_ms.min(record.head.due_ms);
+        });
+        pass.unblocked.push(number);
+    }
+
     /// Adds a job whose ID is unknown. `inputs` are the numbers of its inputs, and `notes` is its [`Part::Notes`].
     /// Returns the number of the job into which it was merged, if any.
     pub(crate) fn submit(

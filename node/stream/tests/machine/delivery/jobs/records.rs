@@ -64,6 +64,10 @@ pub(crate) fn cancel_jobs(names: &str) -> Command {
     write_records(RecordCommand::Cancel(words(names)))
 }
 
+pub(crate) fn promote_job(name: &str) -> Command {
+    write_records(RecordCommand::Promote(key(name)))
+}
+
 /// Adds NOTE to an XSETTLE.
 pub(crate) fn with_notes(settle: Command, notes: Vec<Note>) -> Command {
     let Command::Xsettle(settle) = settle else { panic!("{settle:?}") };

@@ -205,6 +205,7 @@ impl Model {
             }
             Step::Cancel(token) => return flag(self.cancel(token)),
             Step::Submit(ref submission) => return self.submit(submission),
+            Step::PromoteJob(id) => return self.promote_job(id),
             Step::CancelJobs(ref ids) => return self.cancel_jobs(ids),
             Step::Create(name, _) if self.groups.contains_key(name) => return "!".into(),
             Step::Create(name, cursor) => {

@@ -27,7 +27,7 @@ impl Random {
         let input_count = if name.is_some() { 0 } else { self.pick(&[0, 0, 1, 2, 3]) };
         Submission {
             id: repeated.unwrap_or(model.steps + 1),
-            group: if name.is_none() && self.below(8) == 0 { "h" } else { "g" },
+            group: if name.is_none() && self.below(8) == 0 { self.pick(&["h", "workers"]) } else { "g" },
             delay: self.pick(&[None, None, None, Some(0), Some(10), Some(45), Some(200)]),
             expire: self.pick(&[None, None, None, None, Some(10), Some(55), Some(300)]),
             name,
@@ -57,6 +57,7 @@ impl Random {
             (11, Some(_), Some(entry)) => {
                 in_group(JobStep::Replay(entry, model.entries.get(&entry).map_or(0, |entry| entry.value)))
             }
+            (17, ..) if model.is_level10 => Step::PromoteJob(self.job_id(model)),
             (12..17, ..) => Step::Submit(self.submission(model)),
             _ => match std::iter::repeat_with(|| self.step(model)).find(allowed).unwrap() {
                 Step::Add if self.below(4) > 0 => Step::Submit(self.submission(model)),

@@ -4,7 +4,7 @@ use super::model::{
     DEBOUNCE_MS_MAX, GroupStep, Id, JobName, JobStep, Limits, Model, Name, Policy, Selection, Settle, Step,
     Submission, fields, note_value, text,
 };
-use crate::delivery::jobs::records::{cancel_jobs, submit_job, with_notes};
+use crate::delivery::jobs::records::{cancel_jobs, promote_job, submit_job, with_notes};
 use crate::delivery::jobs::{replay, settling, with_ahead, with_suspects, xsettle, xtake};
 use crate::delivery::random::Random;
 use crate::delivery::{NO_BOUNDS, command, filter, retain_unacked, set_options, set_quota};
@@ -253,6 +253,7 @@ pub(super) fn command_of(step: &Step, model: &Model, machine: &Machine) -> Comma
         Step::Destroy(group) => xgroup("s", group, GroupChange::Destroy),
         Step::In(group, ref step) => group_command(group, step, model.steps),
         Step::Submit(ref submission) => submit_command(submission, model.steps),
+        Step::PromoteJob(id) => promote_job(&id.to_string()),
         Step::CancelJobs(ref ids) => cancel_jobs(&joined(ids)),
         Step::AddOnce(name) => {
             let id = AddId::Once(Box::new(Idempotent { producer: key("p"), iid: key(&name.to_string()) }));

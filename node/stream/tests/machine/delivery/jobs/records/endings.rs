@@ -195,3 +195,22 @@ fn an_attempt_that_outlasts_the_expiry_may_succeed_but_gets_no_retry_or_replay()
     }));
     assert_eq!([shard.take_due("id"), shard.job_states("a")], ["", "expired"]);
 }
+
+#[test]
+fn a_job_of_the_missing_default_group_follows_the_group_that_takes_it() {
+    let run = |mut shard: Shard, group: &str, setup: Command| {
+        shard.run(setup);
+        shard.add_jobs([Xsubmit { group: key(group), ..job("a") }]);
+        let [receipt] = shard.receipts("a");
+        shard.settle(Done, &[receipt]);
+        shard.lead(0);
+        shard.job_fields("a", "group state attempt")
+    };
+    let retain = |is_on| retain_unacked(key("s"), is_on);
+    assert_eq!(run(Shard::with_details(), "workers", retain(true)), "g done 1");
+    assert_eq!(run(Shard::with_records(), "workers", retain(true)), "workers dropped 0");
+    assert_eq!(run(Shard::with_details(), "billing", retain(true)), "billing dropped 0");
+    assert_eq!(run(Shard::with_details(), "workers", retain(false)), "workers waiting 0");
+    let with_default = exec(vec![retain(true), xgroup_create("s", "workers", "0")]);
+    assert_eq!(run(Shard::with_details(), "workers", with_default), "workers waiting 0");
+}

@@ -24,6 +24,25 @@ fn a_submission_creates_its_stream_unless_it_is_refused() {
 }
 
 #[test]
+fn a_promotion_ends_the_delay_of_a_scheduled_job_only() {
+    let mut shard = Shard::with_records();
+    assert_eq!(code(&shard.run(promote_job("a"))), "!TRYAGAIN");
+    shard.run(Command::switch_rules(Rules::Level10));
+    shard.add_jobs([
+        debounced("a"),
+        delayed(after("b", "a"), 50),
+        expiring(delayed(job("c"), 50), 5),
+        delayed(job("d"), 50),
+    ]);
+    shard.wait_ms(5);
+    assert_eq!(["a", "b", "c", "unknown"].map(|name| shard.run(promote_job(name))), ["1", "0", "0", "0"]);
+    assert_eq!(shard.job_states("a"), "waiting");
+    shard.lead(0);
+    assert_eq!(shard.job_states("a b c d"), "waiting, blocked, expired, scheduled");
+    assert_eq!(shard.run(promote_job("a")), "0");
+}
+
+#[test]
 fn a_known_id_and_a_unique_merge_change_nothing() {
     let mut shard = Shard::with_records();
     shard.add_jobs([delayed(unique("a"), 10), debounced("separate")]);

@@ -417,7 +417,13 @@ impl Model {
             }
             receipts = ids.into_iter().map(|id| group.jobs.issue(id, consumer, now)).collect();
             group.jobs.tokens.extend(token.map(|token| (consumer, (token, receipts.clone()))));
+            for (id, _) in &receipts {
+                if let Some(job) = self.orphan_at(*id) {
+                    self.records.edit(job).group = name;
+                }
+            }
         }
+        let (group, entries) = (&self.groups[name], &self.entries);
         list(receipts.into_iter().map(|(id, fence)| {
             let is_suspect = flag(group.jobs.suspects.contains(&(id, fence)));
             let mut mark = suspects.map(|_| format!(" suspect={is_suspect}")).unwrap_or_default();
@@ -580,7 +586,9 @@ impl Model {
         let taken =
             group.jobs.live.keys().find(|receipt| receipt.0 == id).map_or(row.at, |receipt| receipt.1 / 1024);
         let started = row.owner.map(|_| format!(" started={}", taken.min(row.at))).unwrap_or_default();
-        let job = self.records.of_entry(name, id).map(|job| format!(" job={job}")).unwrap_or_default();
+        let orphan = self.orphan_at(id).filter(|_| !group.pending.contains_key(&id));
+        let job =
+            self.records.of_entry(name, id).or(orphan).map(|job| format!(" job={job}")).unwrap_or_default();
         format!(
             "{{state={state} owner={} attempt={} until={} key={} priority={} error={}{started}{job}}}",
             or_nil(row.owner),

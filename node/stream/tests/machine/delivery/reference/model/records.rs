@@ -209,6 +209,22 @@ impl Model {
         reply
     }
 
+    pub(super) fn promote_job(&mut self, id: u64) -> String {
+        let (records, now) = (&mut self.records, self.now);
+        let is_waiting =
+            |id: &u64| records.is_scheduled(&records.jobs[id]) && !records.jobs[id].has_expired(now);
+        let Some(id) = records.ids.get(&id).copied().filter(is_waiting) else { return "0".into() };
+        let job = records.edit(id);
+        job.due = job.due.map(|due| due.min(now));
+        self.release_if_ready(id);
+        "1".into()
+    }
+
+    /// The job of an entry, if it would pass to the group that takes it. No step creates the default group.
+    pub(super) fn orphan_at(&self, entry: Id) -> Option<u64> {
+        self.records.unfinished("workers", entry).filter(|_| self.is_level10 && self.retain_unacked)
+    }
+
     /// Expires jobs, and releases those that are due.
     pub(super) fn sweep_jobs(&mut self) {
         let mut expired = self.records.matching(|job| job.has_expired(self.now) && job.withdrawn.is_none());

@@ -44,6 +44,7 @@ pub(crate) enum Step {
     /// XSUBMIT, with the number of the step as its note.
     Submit(Submission),
     CancelJobs(Vec<u64>),
+    PromoteJob(u64),
     Create(Name, Id),
     Destroy(Name),
     In(Name, GroupStep),
