@@ -27,6 +27,8 @@ mod records;
 mod search;
 mod state;
 mod statuses;
+mod tasks;
+mod timers;
 mod tokens;
 
 pub use state::{Backend, Console, Peer, Transport};
@@ -56,14 +58,17 @@ impl Console {
             .route("/entries", get(entries::entries))
             .route("/value", get(entries::value))
             .route("/policy", get(delivery::policy))
-            .route("/timers", get(delivery::timers))
+            .route("/timers", get(timers::timers))
+            .route("/timer-tasks", get(timers::tasks))
             .route("/dead-letters", get(letters::list::letters))
             .route("/dead-letter-summary", get(letters::summary::summary))
             .route("/jobs", get(jobs::list::jobs))
+            .route("/job-tasks", get(jobs::list::tasks))
             .route("/job", get(jobs::job))
             .route("/job-letter", get(jobs::letter::letter))
             .route("/record", get(records::record))
             .route("/records", get(records::records))
+            .route("/record-tasks", get(records::tasks))
             .route("/record-counts", get(records::counts))
             .route("/settings", get(inspect::settings))
             .route("/keys", get(keys::keys))
@@ -76,6 +81,7 @@ impl Console {
             .route("/actions/claim", post(actions::pending::claim))
             .route("/actions/ack", post(actions::pending::acknowledge))
             .route("/actions/cancel-job", post(actions::cancel::cancel))
+            .route("/actions/run-now", post(actions::run_now::run_now))
             .route("/actions/trim", post(actions::position::trim))
             .route("/actions/set-position", post(actions::position::set_position))
             .route("/actions/delete-consumer", post(actions::consumer::delete))

@@ -10,6 +10,10 @@ use weir_stream::EntryId;
 /// Decoding starts over each time, so a longer reply is only tried when it has doubled or has paused for [`PAUSE`].
 const SHORT_REPLY_BYTES: usize = 256 * 1024;
 const PAUSE: Duration = Duration::from_millis(5);
+/// A pipeline must fit into the link's buffer, because no reply is read while it is sent.
+const PIPELINE_BYTES: usize = 64 * 1024;
+/// An upper bound on the bytes that RESP adds to an argument.
+const FRAMING_BYTES: usize = 16;
 
 /// A command's arguments, from anything that implements [`Argument`].
 macro_rules! command {
@@ -55,6 +59,28 @@ impl Link {
     pub(crate) async fn call(&mut self, command: &[Bytes]) -> Result<Value, ApiError> {
         self.send(command).await?;
         self.receive().await
+    }
+
+    /// Sends `commands` in pipelines, and returns the part of each reply that `keep` selects. After an error, the link
+    /// is unusable.
+    pub(crate) async fn call_all<T>(
+        &mut self,
+        commands: &[Vec<Bytes>],
+        mut keep: impl FnMut(&Value) -> Result<T, ApiError>,
+    ) -> Result<Vec<T>, ApiError> {
+        let size =
+            |command: &Vec<Bytes>| command.iter().map(|word| word.len() + FRAMING_BYTES).sum::<usize>();
+        let largest = commands.iter().map(size).max().unwrap_or(1);
+        let mut kept = Vec::new();
+        for pipeline in commands.chunks(PIPELINE_BYTES.div_ceil(largest)) {
+            for command in pipeline {
+                self.send(command).await?;
+            }
+            for _ in pipeline {
+                kept.push(keep(&self.receive().await?)?);
+            }
+        }
+        Ok(kept)
     }
 
     pub(crate) async fn send(&mut self, command: &[Bytes]) -> Result<(), ApiError> {

@@ -32,6 +32,8 @@ export const acknowledge = (target) => ({ path: "ack", title: "Acknowledge pendi
 
 export const cancelJob = (target) => ({ path: "cancel-job", title: "Cancel a job", verb: "Cancel the job", dismiss: "Back", target });
 
+export const runNow = (target) => ({ path: "run-now", title: "Run a delayed job now", verb: "Run now", harmless: true, target });
+
 export const deleteConsumer = (target) => ({ path: "delete-consumer", title: "Delete a consumer", verb: "Delete", target });
 
 export const replay = (target) => ({
@@ -139,6 +141,7 @@ function ActionForm({ action, onChange, onClose }) {
     ["State", target.exhausted ? "exhausted" : target.state],
     ["Consumer", target.consumer],
     ["Key", target.value ?? target.ordering_key],
+    ["Task", target.task],
     ["Error", target.error_line],
     ["Error like", target.error_pattern],
     ["Error contains", target.error],

@@ -2,8 +2,9 @@
 
 import { events, get, hasToken, logOut, usePoll } from "./api.js";
 import { forgetHistories } from "./chart.js";
-import { ClusterPage, Health, loadCluster } from "./cluster.js";
+import { ClusterPage, loadCluster } from "./cluster.js";
 import { GroupPage } from "./group.js";
+import { Health } from "./health.js";
 import { html, render, useEffect, useLayoutEffect, useState } from "./libraries.js";
 import { Login } from "./login.js";
 import { StreamPage } from "./stream.js";
@@ -63,6 +64,7 @@ function Console({ session, onLogout }) {
     scrollTo(0, 0);
     return () => (document.title = "Weir");
   }, [heading]);
+  const { db, key } = route.params;
   const tab = (name, title, current) => html`<a href=${link(name)} aria-current=${current ? "page" : null}>${title}</a>`;
   return html`
     <header class="bar">
@@ -71,7 +73,7 @@ function Console({ session, onLogout }) {
         ${session.may_see_cluster && tab("cluster", "Cluster", page === "cluster")}
         ${tab("streams", "Streams", page !== "cluster")}
       </nav>
-      ${status && !unreachable && html`<${Health} status=${status} />`}
+      ${status && !unreachable && html`<${Health} status=${status} at=${key === undefined ? null : { db, key }} />`}
       <span class="who wide"><${Name} text=${session.user} /> on <${Name} text=${session.node} /></span>
       <button onClick=${onLogout}>${hasToken() ? "Log out" : "Log in"}</button>
     </header>

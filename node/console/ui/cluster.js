@@ -54,11 +54,12 @@ export async function loadCluster(previous) {
   return { status, events: [...seen.reverse(), ...(previous?.events ?? [])].slice(0, EVENTS_MAX) };
 }
 
-export function Health({ status }) {
+/** The tone and text of a badge, or null if the nodes and shards are healthy. */
+export function clusterProblem(status) {
   const leaderless = groups(status).some((group) => group.leader == null);
   const changing = status.operations.length > 0 && status.nodes.every(({ up }) => up) && !status.operations.some(({ blocked }) => blocked);
-  const [tone, text] = leaderless ? ["bad", "Leader missing"] : status.healthy ? ["good", "Healthy"] : ["warn", changing ? "Changing" : "Degraded"];
-  return html`<${Badge} tone=${tone}>${text}<//>`;
+  if (leaderless) return { tone: "bad", text: "Leader missing" };
+  return status.healthy ? null : { tone: "warn", text: changing ? "Changing" : "Degraded" };
 }
 
 function memory({ resources }) {

@@ -21,7 +21,13 @@ const TABS = {
   consumers: ["dead-consumer", "idle-consumers"],
 };
 
-function target({ code, db, stream: key, group }) {
+export const casesOf = (findings) => findings.flatMap(({ code, summary, cases }) => cases.map((found) => ({ ...found, code, summary })));
+
+const isStreamSubject = (name) => /^(stream|shard|all streams|the remaining)\b/.test(name);
+
+export const isGapInStreams = ({ subjects }) => subjects.some(isStreamSubject);
+
+export function target({ code, db, stream: key, group }) {
   if (group === undefined) return link("stream", { db, key, tab: /cron|timer|interval|overdue/.test(code) ? "scheduled" : null });
   return link("group", { db, key, group, tab: Object.keys(TABS).find((tab) => TABS[tab].includes(code)) ?? "policy" });
 }
@@ -50,12 +56,12 @@ export function Findings({ at, group, ofCluster = false, changes }) {
   const load = async () => ({ ...(await get("findings", { ...at, count: ofCluster ? 10 : null })), ms: Date.now() });
   const poll = usePoll("findings", at ? STREAM_MS : 0, load, changes);
   const { findings = [], not_checked: gaps = [], streams, streams_inspected: inspected, ms } = poll.data ?? {};
-  const cases = findings.flatMap(({ code, summary, cases }) => cases.map((found) => ({ ...found, code, summary })))
+  const cases = casesOf(findings)
     .filter(({ stream }) => (stream === undefined) === ofCluster)
     .filter((found) => group === undefined || (found.group ?? group) === group);
   if (at && cases.length === 0 && !poll.error) return null;
   if (group !== undefined && !poll.error) return html`<section class="card" aria-label="Findings"><ul class="findings">${cases.map(folded)}</ul></section>`;
-  const ownGaps = gaps.filter(({ subjects }) => subjects.some((name) => /^(stream|shard|all streams|the remaining)\b/.test(name) !== ofCluster));
+  const ownGaps = gaps.filter(({ subjects }) => subjects.some((name) => isStreamSubject(name) !== ofCluster));
   const scope = !ofCluster && inspected < streams ? `, in the worst ${number(inspected)} of ${number(streams)} streams` : "";
   const tools = html`
     <span class="hint">${ms ? `${cases.length || "None"} at ${clock(ms)}${scope}` : !poll.error && "Checking…"}</span>

@@ -13,10 +13,11 @@ import { html, useRef } from "./libraries.js";
 import { usePage } from "./page.js";
 import { Policy } from "./policy.js";
 import { FindJob, RecordDialog } from "./record.js";
-import { Records, Scheduled, useStreamCounts } from "./records.js";
+import { Finished, Scheduled, useStreamCounts } from "./records.js";
 import { pause, publish, resume } from "./repairs.js";
 import { recordSample } from "./stream.js";
 import { REFRESH_MS, isDefaultDeadKey } from "./streams.js";
+import { TaskChip } from "./tasks.js";
 import { Times } from "./times.js";
 import { Chip, Failure, Loading, Name, NameLink, Notice, SearchForm, Tabs, link } from "./widgets.js";
 
@@ -80,7 +81,7 @@ function Charts({ samples, policy }) {
 
 function Navigation({ of, tab, group, ofStream, dead, page }) {
   const { counts, flow, limits, workers } = group;
-  const href = (tab) => link("group", { ...of, tab, ordering_key: page.params.ordering_key });
+  const href = (tab) => link("group", { ...of, tab, ordering_key: page.params.ordering_key, task: page.params.task });
   const hasStuck = workers?.consumers.some(({ stuck }) => stuck);
   const letters = group.deadKey === undefined ? { total: 0 } : dead;
   const allDead = letters && { ...letters, total: letters.total + exhaustedIn("dead", group) };
@@ -141,13 +142,14 @@ export function GroupPage({ params }) {
   if (!poll.data) return html`${title}<${Loading} poll=${poll} />`;
 
   const group = { ...poll.data, workers: consumers.data, counts: countJobs(poll.data, consumers.data) };
+  const keyChip = params.ordering_key !== undefined && html`<${Chip} label="Key" text=${params.ordering_key} href=${page.href({ ordering_key: null })} />`;
   const jobs = (state) => html`
-    ${params.ordering_key !== undefined && html`<div class="tools"><${Chip} label="Key" text=${params.ordering_key} href=${page.href({ ordering_key: null })} /></div>`}
+    <div class="tools filters">${keyChip}<${TaskChip} page=${page} /></div>
     <${Jobs} key=${state} of=${of} state=${state} group=${group} page=${page} />`;
   const views = {
     ...Object.fromEntries(STATES.map((state) => [state, jobs(state)])),
     scheduled: html`<${Scheduled} at=${at} counts=${ofStream} page=${page} />`,
-    finished: html`<${Records} at=${at} state="ended" page=${page} />`,
+    finished: html`<${Finished} at=${at} page=${page} />`,
     dead: letters
       ? html`<${Letters} scope=${letters} summary=${summary} page=${page} />`
       : html`<div class="card"><p class="empty">This group has no dead-letter stream. <a href=${page.href({ tab: "policy" })}>Set one in its policy.</a></p></div>`,

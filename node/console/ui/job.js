@@ -1,6 +1,6 @@
 // One job or dead letter: its state, its last error, its contents, and the action that runs it again.
 
-import { acknowledge, cancelJob, purge, replay } from "./actions.js";
+import { acknowledge, cancelJob, purge, replay, runNow } from "./actions.js";
 import { get, post, readCost, usePoll } from "./api.js";
 import { attemptAge, attempts, deathReason, due, duration, idTime, sentence } from "./format.js";
 import { ESTIMATE } from "./jobs.js";
@@ -110,6 +110,7 @@ function Job({ of, job, meaning, exact, may_give_back: mayGiveBack, gap, policy,
         ? html`<button onClick=${() => page.act(acknowledge(target))}>Acknowledge…</button>`
         : html`<button onClick=${() => page.act(cancelJob({ db: of.db, key: of.key, id: job.record_id }))}>Cancel the job…</button>`)}
       ${isRunning && mayGiveBack && html`<button onClick=${() => page.act(giveBack(target))}>Give back…</button>`}
+      ${retry && job.until_ms > page.nowMs && html`<button onClick=${() => page.act(runNow({ ...of, entry: job.id }))}>Run now, keeping its attempts…</button>`}
       ${retry && !policy && html`<button onClick=${() => page.act(retry)}>Retry now…</button>`}
       <button onClick=${page.close}>Close</button>
       ${rerun.button}

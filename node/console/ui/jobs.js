@@ -1,11 +1,12 @@
 // The waiting, running, retrying or exhausted jobs of a group.
 
-import { acknowledge, claim } from "./actions.js";
+import { acknowledge, claim, runNow } from "./actions.js";
 import { attemptAge, attempts, due, number } from "./format.js";
 import { html, useState } from "./libraries.js";
 import { usePages } from "./paging.js";
 import { Excerpt } from "./payload.js";
 import { giveBack, retryNow } from "./repairs.js";
+import { LeftOut, TaskCounts, TaskSearch } from "./tasks.js";
 import { Badge, Card, Failure, Id, Loading, Name, NameLink, Notice, Table } from "./widgets.js";
 
 /** The bounds are those of `pending_older`. */
@@ -27,17 +28,18 @@ export const keyColumn = (href) => ({
   cell: ({ ordering_key }) => ordering_key !== null && html`<${NameLink} text=${ordering_key} href=${href({ ordering_key })} />`,
 });
 
-function columns(state, { policy, limits, workers }, { nowMs, href }) {
+function columns(of, state, { policy, limits, workers }, { nowMs, href, act }) {
   const attempt = { title: "Attempt", kind: "fact", cell: (job) => attempts(job.attempt, policy) };
   const age = (job) => html`
     ${attemptAge(job, nowMs)} ${job.idle_ms >= workers?.stuck_after_ms && html`<${Badge} tone="warn">stuck<//>`}`;
   const retry = (job) => (policy ? due(job.until_ms, nowMs) : "when claimed");
   const ids = ({ id, record_id: record }) => html`
     ${record !== null && html`<div><${NameLink} text=${record} href=${href({ record })} /></div>`}<${Id} id=${id} href=${href({ job: id })} />`;
+  const run = (job) => job.until_ms > nowMs && html`<button onClick=${() => act(runNow({ ...of, entry: job.id }))}>Run now…</button>`;
   const ofState = {
     waiting: [],
     running: [attempt, { title: "Consumer", kind: "fact", cell: (job) => html`<${Name} text=${job.consumer} />` }, { title: "Running for", kind: "fact", cell: age }],
-    retrying: [attempt, { title: "Retry", kind: "fact", cell: retry }],
+    retrying: [attempt, { title: "Retry", kind: "fact", cell: retry }, { title: "", kind: "num buttons", cell: run }],
     exhausted: [attempt],
   };
   return [
@@ -58,30 +60,33 @@ function order(state, { policy, limits, flow }) {
 }
 
 export function Jobs({ of, state, group, page }) {
-  const { act, changes, params: { ordering_key } } = page;
+  const { act, changes, params: { ordering_key, task } } = page;
   const [minIdleMs, setMinIdleMs] = useState(0);
   // Only a policy counts the exhausted jobs. Without one, they are listed with the other released jobs.
   const exhausted = group.policy ? state === "exhausted" : undefined;
   const selected = state === "exhausted" || state === "retrying" ? { state: "retrying", exhausted } : { state };
   const request = { ...of, ...selected, ordering_key, min_idle_ms: minIdleMs };
-  const { poll, rows, pager, empty, selection } = usePages("jobs", "jobs", request, changes, group.counts[state]);
+  const { poll, rows, pager, empty, selection } = usePages("jobs", "jobs", { ...request, task }, changes, group.counts[state]);
   const isPending = state !== "waiting";
-  // The actions cannot select by ordering key, so they then take the jobs on the page.
-  const ids = selection.ids.length > 0 ? selection.ids : ordering_key !== undefined && rows?.map(({ id }) => id);
+  const isFiltered = ordering_key !== undefined || task !== undefined;
+  // The actions cannot select by ordering key or task, so they then take the jobs on the page.
+  const ids = selection.ids.length > 0 ? selection.ids : isFiltered && rows?.map(({ id }) => id);
   const target = { ...of, ...selected, ...(ids ? { ids } : { min_idle_ms: minIdleMs }) };
   const scope = ids ? ids.length : "all";
-  const tools = state === "running" && html`
+  const ages = state === "running" && html`
     <select aria-label="Minimum time without a renewal" value=${minIdleMs} onChange=${({ target }) => setMinIdleMs(Number(target.value))}>
       <option value="0">All running jobs</option>
       ${AGES_MIN.map((minutes, at) => html`<option value=${60_000 * minutes}>Not renewed for ${minutes} min (${number(group.pending_older?.[at])})</option>`)}
     </select>`;
   return html`
-    <${Card} title=${TITLES[state]} tools=${tools}>
+    <${Card} title=${TITLES[state]} tools=${[ages, html`<${TaskSearch} page=${page} />`]}>
+      <${TaskCounts} route="job-tasks" request=${request} cursor="min_id" page=${page} />
       ${!rows ? html`<${Loading} poll=${poll} />` : html`
         <${Failure} error=${poll.error} />
         ${!poll.data.exact && html`<${Notice} tone="plain">${ESTIMATE}<//>`}
-        <${Table} stacks columns=${[isPending && selection.column, ...columns(state, group, page)]} rows=${rows} rowKey=${({ id }) => id}
-          empty=${empty ?? `No ${ordering_key !== undefined || minIdleMs ? "matching " : ""}job is ${state}.`} />`}
+        <${LeftOut} reply=${poll.data} />
+        <${Table} stacks columns=${[isPending && selection.column, ...columns(of, state, group, page)]} rows=${rows} rowKey=${({ id }) => id}
+          empty=${empty ?? `No ${isFiltered || minIdleMs ? "matching " : ""}job is ${state}.`} />`}
       <footer>
         ${isPending && rows?.length > 0 && html`
           ${state === "running"

@@ -1,4 +1,4 @@
-// Dead letters, grouped by error and by ordering key, of one group or of a whole dead-letter stream.
+// Dead letters, grouped by error, ordering key and task, of one group or of a whole dead-letter stream.
 
 import { purge, replay } from "./actions.js";
 import { get, readCost, usePoll } from "./api.js";
@@ -14,6 +14,7 @@ const BUCKETS_MAX = 100;
 /** The filters in a page's URL, each with its label and its name in the API. */
 const FILTERS = {
   ordering_key: ["Key", "ordering_key"],
+  task: ["Task", "task"],
   error_line: ["Error", "error_line"],
   error_pattern: ["Error like", "error_pattern"],
   error: ["Error contains", "error"],
@@ -66,7 +67,7 @@ function List({ scope, request, page }) {
     { title: "Failed", kind: "wide", cell: (letter) => idTime(letter.id) },
   ];
   const search = (name, label) => html`<${SearchForm} label=${label} value=${page.params[name]} onSearch=${(text) => page.go({ [name]: text })} />`;
-  const tools = [isShared && [search("source", "Source stream"), search("source_group", "Group")], search("ordering_key", "Exact key"), search("error", "Error contains")];
+  const tools = [isShared && [search("source", "Source stream"), search("source_group", "Group")], search("task", "Exact task"), search("ordering_key", "Exact key"), search("error", "Error contains")];
   const isFiltered = request !== scope;
   const [target, amount] = ids.length > 0 ? [{ ...scope, ids }, ids.length] : [request, isFiltered ? "all matching" : "all"];
   return html`
@@ -100,6 +101,7 @@ export function Letters({ scope, summary, page }) {
     ${counts?.total > 0 && html`
       <div class="columns">
         <${Buckets} title="By error" filter="error_pattern" label=${errorLabel} buckets=${counts.patterns} total=${counts.pattern_count} request=${request} page=${page} />
+        <${Buckets} title="By task" filter="task" label=${(task) => task || "(empty)"} buckets=${counts.tasks} total=${counts.task_count} request=${request} page=${page} />
         <${Buckets} title="By key" filter="ordering_key" label=${(key) => key || "(empty)"} buckets=${counts.keys} total=${counts.key_count} request=${request} page=${page} />
       </div>`}
     <${List} scope=${scope} request=${request} page=${page} />`;

@@ -1,6 +1,7 @@
 // Lists that the server searches part by part, and the selection of their rows.
 
 import { get, readCost, usePoll } from "./api.js";
+import { number } from "./format.js";
 import { html, useEffect, useState } from "./libraries.js";
 import { REFRESH_MS } from "./streams.js";
 
@@ -27,13 +28,14 @@ export function usePages(route, field, request, changes, total, cursor = "min_id
   const next = starts.length === 0 && rows?.length >= total ? null : poll.data?.next;
   useEffect(() => {
     if (!seeks || !(rows || poll.error)) return;
-    if (rows?.length === 0 && next) move(starts.with(-1, next), true);
+    // A part with jobs that the filter could not judge is shown, so that its notice is.
+    if (rows?.length === 0 && next && !poll.data.unknown && !poll.data.has_gap) move(starts.with(-1, next), true);
     else move(starts, false);
   }, [poll.data, poll.error]);
   const isPartial = Boolean(next) && rows.length < PAGE;
   const pager = (next || starts.length > 0) && html`
     <div class="tools">
-      ${isPartial && !seeks && html`<span role="status">Searched only up to ${next}.</span>`}
+      ${isPartial && !seeks && html`<span role="status">Searched only ${cursor === "min_id" ? `up to ${next}` : `${number(poll.data.examined)} jobs for this page`}.</span>`}
       <button disabled=${starts.length === 0} onClick=${() => move(starts.slice(0, -1), false)}>Previous</button>
       <button disabled=${!next && !seeks} onClick=${() => move(seeks ? starts : [...starts, next], !seeks)}>
         ${seeks ? "Stop" : isPartial ? "Search on" : "Next"}

@@ -1,6 +1,6 @@
 // A submitted job, found by its id: its state, times, progress and result.
 
-import { cancelJob } from "./actions.js";
+import { cancelJob, runNow } from "./actions.js";
 import { get, readCost, usePoll } from "./api.js";
 import { dateTime, due, duration, number, runTime, sentence } from "./format.js";
 import { Frame, LastError, closing } from "./job.js";
@@ -19,7 +19,7 @@ export const inputsDone = ({ inputs, remaining }) => `${number(inputs - remainin
 
 const time = (ms) => ms !== null && dateTime(ms);
 
-function Record({ at, id, record, meaning, awaited, may_cancel: mayCancel, page }) {
+function Record({ at, id, record, meaning, awaited, may_cancel: mayCancel, may_run_now: mayRunNow, page }) {
   const { state, group, entry, notes, contents } = record;
   return html`
     ${record.id !== id && html`<${Notice} tone="plain">This id stands for job <${Name} text=${record.id} />.<//>`}
@@ -52,6 +52,7 @@ function Record({ at, id, record, meaning, awaited, may_cancel: mayCancel, page 
     ${contents && html`<h3>Submitted with</h3><${Payload} entry=${contents} source=${entry && { ...at, id: entry }} />`}
     <footer>
       ${entry && ENTRY_LINKS[state] && html`<a href=${link("group", { ...at, group, tab: state, job: entry })}>${ENTRY_LINKS[state]}</a>`}
+      ${mayRunNow && html`<button onClick=${() => page.act(runNow({ ...at, id: record.id }))}>Run now…</button>`}
       ${mayCancel && html`<button onClick=${() => page.act(cancelJob({ ...at, id: record.id }))}>Cancel the job…</button>`}
       <button onClick=${page.close}>Close</button>
     </footer>`;

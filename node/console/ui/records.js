@@ -1,6 +1,6 @@
 // The lists that belong to a whole stream: its scheduled jobs, and its finished ones.
 
-import { cancelJob } from "./actions.js";
+import { cancelJob, runNow } from "./actions.js";
 import { get, usePoll } from "./api.js";
 import { dateTime, due, runTime } from "./format.js";
 import { html } from "./libraries.js";
@@ -8,6 +8,7 @@ import { usePages } from "./paging.js";
 import { Excerpt } from "./payload.js";
 import { inputsDone } from "./record.js";
 import { REFRESH_MS } from "./streams.js";
+import { LeftOut, TaskChip, TaskCounts, TaskSearch } from "./tasks.js";
 import { Timers, useTimerCount } from "./timers.js";
 import { Card, Failure, Loading, Name, NameLink, StateBadge, Table } from "./widgets.js";
 
@@ -45,6 +46,9 @@ function columns(state, at, { nowMs, href, act }) {
       { title: "Ended", kind: "fact", cell: ({ ended_ms: ms }) => ms && dateTime(ms) },
     ];
   }
+  const buttons = ({ id }) => html`
+    ${state === "scheduled" && html`<button onClick=${() => act(runNow({ ...at, id }))}>Run now…</button>`}
+    <button onClick=${() => act(cancelJob({ ...at, id }))}>Cancel…</button>`;
   return [
     job,
     { title: "Contents", kind: "contents", cell: ({ contents }) => contents && html`<${Excerpt} entry=${contents} />` },
@@ -52,22 +56,30 @@ function columns(state, at, { nowMs, href, act }) {
     state === "scheduled"
       ? { title: "Runs", kind: "fact", cell: ({ due_ms }) => due(due_ms, nowMs) }
       : { title: "Waits for", kind: "fact", cell: (record) => (record.inputs > 0 ? `inputs, ${inputsDone(record)}` : "an earlier job of its name") },
-    { title: "", kind: "num buttons", cell: ({ id }) => html`<button onClick=${() => act(cancelJob({ ...at, id }))}>Cancel…</button>` },
+    { title: "", kind: "num buttons", cell: buttons },
   ];
 }
 
-export function Records({ at, state, page }) {
-  const { poll, rows, pager, empty } = usePages("records", "records", { ...at, state }, page.changes, undefined, "from");
+function Records({ at, state, page }) {
+  const { task } = page.params;
+  const { poll, rows, pager, empty } = usePages("records", "records", { ...at, state, task }, page.changes, undefined, "from");
   const [title, order] = LISTS[state];
   return html`
-    <${Card} title=${title}>
+    <${Card} title=${title} tools=${html`<${TaskSearch} page=${page} />`}>
+      <${TaskCounts} route="record-tasks" request=${{ ...at, state }} cursor="from" page=${page} />
       ${!rows ? html`<${Loading} poll=${poll} />` : html`
         <${Failure} error=${poll.error} />
-        <${Table} stacks columns=${columns(state, at, page)} rows=${rows} rowKey=${({ id }) => id} empty=${empty ?? "There are none."} />`}
+        <${LeftOut} reply=${poll.data} />
+        <${Table} stacks columns=${columns(state, at, page)} rows=${rows} rowKey=${({ id }) => id} empty=${empty ?? (task === undefined ? "There are none." : "No job matches.")} />`}
       <footer><span class="hint">${order} The list covers all groups of the stream.</span>${pager}</footer>
     <//>`;
 }
 
+export const Finished = ({ at, page }) => html`
+  <div class="tools filters"><${TaskChip} page=${page} /></div>
+  <${Records} at=${at} state="ended" page=${page} />`;
+
 export const Scheduled = ({ at, counts: { timers, records, held }, page }) => html`
+  <div class="tools filters"><${TaskChip} page=${page} /></div>
   ${["scheduled", "blocked"].map((state) => records?.[state] > 0 && html`<${Records} key=${state} at=${at} state=${state} page=${page} />`)}
   ${(timers > 0 || held === 0) && html`<${Timers} at=${at} page=${page} />`}`;

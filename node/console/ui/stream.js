@@ -11,7 +11,7 @@ import { Letters, letterCount, useSummary } from "./letters.js";
 import { html, useRef, useState } from "./libraries.js";
 import { usePage } from "./page.js";
 import { FindJob, RecordDialog } from "./record.js";
-import { Records, Scheduled, useStreamCounts } from "./records.js";
+import { Finished, Scheduled, useStreamCounts } from "./records.js";
 import { editRetention, publish } from "./repairs.js";
 import { Search } from "./search.js";
 import { REFRESH_MS, deadLetters } from "./streams.js";
@@ -97,7 +97,7 @@ export function StreamPage({ params }) {
     overview: html`<${Overview} at=${at} stream=${stream} added=${added} act=${act} />`,
     entries: html`<${Search} at=${at} open=${open} /><${Entries} at=${at} changes=${changes} open=${open} />`,
     scheduled: html`<${Scheduled} at=${at} counts=${ofStream} page=${page} />`,
-    finished: html`<${Records} at=${at} state="ended" page=${page} />`,
+    finished: html`<${Finished} at=${at} page=${page} />`,
   };
   // The default is chosen once, so that the page does not change under the cursor.
   firstTab.current ??= hasLetters ? "dead" : hasGroups ? "overview" : "entries";
@@ -115,7 +115,7 @@ export function StreamPage({ params }) {
     ]} />
     <${Findings} at=${at} changes=${changes} />
     <div class="navigation">
-      <${Tabs} label="Stream" current=${tab} href=${(tab) => link("stream", { ...at, letters: params.letters, tab })} tabs=${[
+      <${Tabs} label="Stream" current=${tab} href=${(tab) => link("stream", { ...at, letters: params.letters, tab, task: params.task })} tabs=${[
         hasLetters && ["dead", "Dead letters", letterCount(summary.data), summary.data?.total > 0 && "bad"],
         ["overview", "Overview"],
         ["entries", "Entries"],

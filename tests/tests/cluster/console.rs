@@ -6,7 +6,9 @@ mod delivery;
 mod jobs;
 mod reading;
 mod repairs;
+mod run_now;
 mod system;
+mod tasks;
 
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -5,6 +5,7 @@ use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::extract::{Body, entry_id, optional_id};
 use crate::link::{Argument, Link, command};
+use crate::tasks::Task;
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
 use weir_admin::dlq::{
@@ -30,6 +31,8 @@ pub(crate) struct Selection {
     stream: Option<Name>,
     group: Option<Name>,
     ordering_key: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<Name>,
     error: Option<Name>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error_line: Option<Name>,
@@ -47,6 +50,7 @@ pub(crate) struct Selection {
 /// A scan that stops at the limit of one action.
 struct Pass {
     scan: Scan,
+    task: Option<Name>,
     /// The last matching letter so far.
     last: Option<EntryId>,
     origins: Origins,
@@ -74,6 +78,7 @@ impl Pass {
         .with_error_line(of.error_line.as_ref().map(Argument::to_bytes));
         Ok(Pass {
             scan: Scan::start(link, of.key.to_bytes(), filter).await?.matching(contents),
+            task: of.task.clone(),
             last: None,
             origins: Origins::default(),
         })
@@ -83,7 +88,10 @@ impl Pass {
         if self.scan.examined >= EXAMINED_MAX || self.scan.examined_bytes >= EXAMINED_BYTES_MAX {
             return Ok(None);
         }
-        let page = self.scan.next_page(link, u64::MAX).await?;
+        let mut page = self.scan.next_page(link, u64::MAX).await?;
+        if let Some(letters) = &mut page {
+            letters.retain(|letter| Task::of(letter.payload()).matches(self.task.as_ref()));
+        }
         self.last = page.iter().flatten().last().map(|letter| letter.id).or(self.last);
         self.origins.add(page.as_deref().unwrap_or_default());
         Ok(page)

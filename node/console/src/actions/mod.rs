@@ -10,6 +10,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod pending;
 pub(crate) mod position;
 pub(crate) mod repair;
+pub(crate) mod run_now;
 
 use crate::auth::Caller;
 use crate::error::ApiError;

@@ -2,10 +2,11 @@
 
 use super::Job;
 use crate::auth::Caller;
-use crate::entries::{Detail, Fields, parts};
+use crate::entries::{Detail, Fields, IN_PAGE, parts};
 use crate::error::ApiError;
 use crate::link::{Link, array, command, field, id};
 use crate::statuses;
+use crate::tasks::Task;
 use weir_admin::Name;
 use weir_admin::repair::{Pending, PendingFilter};
 use weir_resp::Value;
@@ -57,6 +58,25 @@ impl<'a> Group<'a> {
     pub(super) async fn fields(&mut self, id: EntryId, detail: Detail) -> Result<Option<Fields>, ApiError> {
         let reply = self.link.call(&command!["XRANGE", self.key, id, id]).await?;
         array(&reply)?.first().map(|row| Fields::of_reply(parts(row)?.1, detail)).transpose()
+    }
+
+    /// Reads the fields and tasks of those `jobs` that the stream still has, and returns their size.
+    pub(super) async fn add_contents(&mut self, jobs: &mut [Job]) -> Result<usize, ApiError> {
+        let reads = Vec::from_iter(jobs.iter().map(|job| command!["XRANGE", self.key, job.id, job.id]));
+        let parse = |reply: &Value| {
+            let Some(row) = array(reply)?.first() else { return Ok(None) };
+            let (_, items) = parts(row)?;
+            Ok(Some((Fields::of_reply(items, IN_PAGE)?, Task::of_reply(items))))
+        };
+        let mut bytes = 0;
+        for (job, contents) in jobs.iter_mut().zip(self.link.call_all(&reads, parse).await?) {
+            if let Some((fields, task)) = contents {
+                bytes += fields.bytes;
+                job.fields = Some(fields);
+                job.task = task;
+            }
+        }
+        Ok(bytes)
     }
 
     /// Replaces the estimated states of `jobs` with those of XINFO ENTRY, if that is available.

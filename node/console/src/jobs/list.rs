@@ -1,5 +1,5 @@
-//! Lists the jobs in one state. No command does that, so each request searches a part of the stream or of the pending
-//! list, and says where the next part starts.
+//! Lists the jobs in one state, or counts them by task. No command does that, so each request searches a part of the
+//! stream or of the pending list, and says where the next part starts.
 
 use super::Job;
 use super::group::Group;
@@ -9,6 +9,7 @@ use crate::error::ApiError;
 use crate::extract::{self, Params, optional_id};
 use crate::groups::UNOWNED_IDLE_MS;
 use crate::link::{Argument, Link, command, field};
+use crate::tasks::{Counts, PART_ENTRIES, PART_TIME, Part, Tally, Task};
 use axum::Json;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,14 +17,13 @@ use weir_admin::Name;
 use weir_admin::dlq::{Entry, Filter, Scan};
 use weir_admin::job::State;
 use weir_admin::repair::KeyQuery;
-use weir_env::time::{Duration, Instant};
+use weir_env::time::Instant;
 use weir_resp::Value;
 use weir_stream::EntryId;
 
-/// A request starts no further read after this time, or this many entries.
-const PART_TIME: Duration = Duration::from_secs(1);
-const PART_ENTRIES: usize = 10_000;
 const READ_ENTRIES_MAX: usize = 500;
+/// The same for pending jobs whose fields are read, because no limit on bytes applies within such a read.
+const READ_CONTENTS_MAX: usize = 100;
 /// The server shortens a long ordering key to this many of its bytes and a hash.
 const KEY_PREFIX_BYTES: usize = 95;
 
@@ -38,6 +38,7 @@ pub(crate) struct Query {
     /// Selects only the exhausted jobs, or only the others.
     exhausted: Option<bool>,
     ordering_key: Option<Name>,
+    task: Option<Name>,
     /// Applies to running jobs.
     #[serde(default)]
     min_idle_ms: u64,
@@ -73,29 +74,22 @@ pub(crate) struct Page {
     examined_bytes: usize,
     /// False if the states are estimates.
     exact: bool,
+    /// The jobs that `task` left out because their task is unknown.
+    unknown: usize,
 }
 
 pub(crate) async fn jobs(caller: Caller, Params(query): Params<Query>) -> Result<Json<Page>, ApiError> {
-    let count = extract::count(query.count, 25, PAGE_MAX)?;
-    let first = optional_id("min_id", &query.min_id)?.unwrap_or(EntryId::MIN);
-    let mut group = Group::open(&caller, query.db, &query.key, &query.group).await?;
-    let key = KeyFilter::load(&mut group.link, &query).await?;
-    let mut search = Search {
-        group,
-        query: &query,
-        key,
-        count,
-        started: Instant::now(),
-        found: Vec::new(),
-        examined: 0,
-        bytes: 0,
-    };
-    let unread = match query.state {
-        List::Waiting => search.read_stream(first).await?,
-        List::Running => search.read_pending_list(first, query.min_idle_ms).await?,
-        List::Retrying => search.read_pending_list(first, UNOWNED_IDLE_MS).await?,
-    };
+    let mut search = Search::start(&caller, &query).await?;
+    let unread = search.read().await?;
     search.into_page(unread).await.map(Json)
+}
+
+pub(crate) async fn tasks(caller: Caller, Params(query): Params<Query>) -> Result<Json<Counts>, ApiError> {
+    let mut search = Search::start(&caller, &query).await?;
+    search.tally = Some(Tally::default());
+    let next = search.read().await?.map(|id| id.to_string());
+    let part = Part { examined: search.examined, examined_bytes: search.bytes, next, has_gap: false };
+    Ok(Json(search.tally.unwrap_or_default().into_counts(part)))
 }
 
 struct Search<'a> {
@@ -105,11 +99,43 @@ struct Search<'a> {
     count: usize,
     started: Instant,
     found: Vec<Job>,
+    /// If set, the matches are counted here instead of kept in `found`.
+    tally: Option<Tally>,
+    /// The jobs that the query's `task` left out because their task is unknown.
+    unknown: Vec<EntryId>,
     examined: usize,
     bytes: usize,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    async fn start(caller: &Caller, query: &'a Query) -> Result<Self, ApiError> {
+        let count = extract::count(query.count, 25, PAGE_MAX)?;
+        let mut group = Group::open(caller, query.db, &query.key, &query.group).await?;
+        let key = KeyFilter::load(&mut group.link, query).await?;
+        Ok(Search {
+            group,
+            query,
+            key,
+            count,
+            started: Instant::now(),
+            found: Vec::new(),
+            tally: None,
+            unknown: Vec::new(),
+            examined: 0,
+            bytes: 0,
+        })
+    }
+
+    /// Returns the ID at which the unread part starts.
+    async fn read(&mut self) -> Result<Option<EntryId>, ApiError> {
+        let first = optional_id("min_id", &self.query.min_id)?.unwrap_or(EntryId::MIN);
+        match self.query.state {
+            List::Waiting => self.read_stream(first).await,
+            List::Running => self.read_pending_list(first, self.query.min_idle_ms).await,
+            List::Retrying => self.read_pending_list(first, UNOWNED_IDLE_MS).await,
+        }
+    }
+
     /// The size of the next read, or `None` if this request has done its part. Reads grow while few entries match.
     fn next_step(&self) -> Option<usize> {
         let is_late = self.examined > 0 && self.started.elapsed() >= PART_TIME;
@@ -144,6 +170,10 @@ impl Search<'_> {
         if let Some(key) = &self.key {
             job.status.key = Some(key.possible_match(entry)?);
         }
+        job.task = Task::of(&entry.fields);
+        if !job.task.matches(self.query.task.as_ref()) && !job.task.is_unknown() {
+            return None;
+        }
         job.fields = Some(Fields::new(&entry.fields, IN_PAGE));
         Some(job)
     }
@@ -154,13 +184,18 @@ impl Search<'_> {
         first: EntryId,
         min_idle_ms: u64,
     ) -> Result<Option<EntryId>, ApiError> {
+        let needs_tasks = self.query.task.is_some() || self.tally.is_some();
         let mut unread = Some(first);
         while let Some((first, step)) = unread.zip(self.next_step()) {
+            let step = if needs_tasks { step.min(READ_CONTENTS_MAX) } else { step };
             let rows = self.group.pending(first, EntryId::MAX, min_idle_ms, step).await?;
             unread = rows.get(step - 1).and_then(|last| last.id.next());
             self.examined += rows.len();
-            let candidates =
-                rows.into_iter().map(Job::from).filter(|job| self.query.matches_state(job)).collect();
+            let mut candidates = Vec::from_iter(rows.into_iter().map(Job::from));
+            candidates.retain(|job| self.query.matches_state(job));
+            if needs_tasks {
+                self.bytes += self.group.add_contents(&mut candidates).await?;
+            }
             self.keep_matches(candidates).await?;
         }
         if self.key.is_some() && !self.group.has_states {
@@ -178,7 +213,17 @@ impl Search<'_> {
                 && self.query.exhausted.is_none_or(|wanted| wanted == (job.status.state == State::Exhausted))
                 && self.key.as_ref().is_none_or(|key| key.matches(job))
         });
-        self.found.extend(jobs);
+        for job in jobs {
+            if !job.task.matches(self.query.task.as_ref()) {
+                if job.task.is_unknown() {
+                    self.unknown.push(job.id);
+                }
+            } else if let Some(tally) = &mut self.tally {
+                tally.add(job.task);
+            } else {
+                self.found.push(job);
+            }
+        }
         Ok(())
     }
 
@@ -196,6 +241,7 @@ impl Search<'_> {
             }
             jobs.push(job);
         }
+        let unknown = self.unknown.iter().filter(|id| next.is_none_or(|next| **id < next)).count();
         let next = next.map(|id| id.to_string());
         Ok(Page {
             jobs,
@@ -203,6 +249,7 @@ impl Search<'_> {
             examined: self.examined,
             examined_bytes: self.bytes,
             exact: self.group.has_states,
+            unknown,
         })
     }
 }

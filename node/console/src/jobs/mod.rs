@@ -9,6 +9,7 @@ use crate::entries::{ALONE, Fields, error_text};
 use crate::error::ApiError;
 use crate::extract::{Params, entry_id};
 use crate::link::command;
+use crate::tasks::Task;
 use axum::Json;
 use group::Group;
 use serde::{Deserialize, Serialize, Serializer};
@@ -25,11 +26,13 @@ struct Job {
     pending: Option<Pending>,
     /// `None` if the stream no longer has the entry.
     fields: Option<Fields>,
+    /// Unknown until the fields are read.
+    task: Task,
 }
 
 impl Job {
     fn new(id: EntryId, state: State) -> Job {
-        Job { id, status: Status::new(state), pending: None, fields: None }
+        Job { id, status: Status::new(state), pending: None, fields: None, task: Task::Unknown }
     }
 
     /// The time since a running job was delivered or renewed.
@@ -40,7 +43,13 @@ impl Job {
 
 impl From<Pending> for Job {
     fn from(row: Pending) -> Job {
-        Job { id: row.id, status: Status::estimate(&row), pending: Some(row), fields: None }
+        Job {
+            id: row.id,
+            status: Status::estimate(&row),
+            pending: Some(row),
+            fields: None,
+            task: Task::Unknown,
+        }
     }
 }
 
@@ -54,7 +63,7 @@ impl Serialize for Job {
             #[serde(flatten)]
             fields: &'a Option<Fields>,
         }
-        let Job { id, status, pending, fields } = self;
+        let Job { id, status, pending, fields, .. } = self;
         let deliveries = pending.as_ref().map_or(0, |row| row.deliveries);
         let facts = json!({
             "id": id.to_string(),

@@ -51,7 +51,7 @@ pub(crate) async fn letters(caller: Caller, Params(query): Params<Query>) -> Res
         // Reads grow while the filter rejects entries.
         let step = scan.examined.max(count as u64).min(examined_max - scan.examined);
         let Some(page) = scan.next_page(&mut link, step).await? else { break };
-        found.extend(page);
+        found.extend(page.into_iter().filter(|letter| query.matches_task(letter)));
     }
     let next = found.get(count).map(|letter| letter.id).or_else(|| scan.position());
     found.truncate(count);

@@ -1,4 +1,4 @@
-//! Dead letters: pages of them, and their counts by error and by ordering key.
+//! Dead letters: pages of them, and their counts by error, ordering key and task.
 
 pub(crate) mod list;
 pub(crate) mod summary;
@@ -6,6 +6,7 @@ pub(crate) mod summary;
 use crate::error::ApiError;
 use crate::extract::optional_id;
 use crate::link::{Argument, Link};
+use crate::tasks::Task;
 use serde::Deserialize;
 use weir_admin::Name;
 use weir_admin::dlq::{ContentFilter, Filter, KeyFields, Letter, Scan};
@@ -25,6 +26,7 @@ pub(crate) struct Query {
     stream: Option<Name>,
     group: Option<Name>,
     ordering_key: Option<Name>,
+    task: Option<Name>,
     error: Option<Name>,
     error_line: Option<Name>,
     error_pattern: Option<Name>,
@@ -43,6 +45,11 @@ impl Query {
             count @ 1..=EXAMINED_MAX => Ok(count),
             _ => Err(ApiError::invalid(format!("`examine` must be between 1 and {EXAMINED_MAX}"))),
         }
+    }
+
+    /// The one filter that the scan does not apply.
+    fn matches_task(&self, letter: &Letter) -> bool {
+        Task::of(letter.payload()).matches(self.task.as_ref())
     }
 
     async fn scan(&self, link: &mut Link) -> Result<Scan, ApiError> {

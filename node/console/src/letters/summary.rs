@@ -1,10 +1,11 @@
-//! Counts dead letters by the first line of their error, by its pattern, and by their ordering key.
+//! Counts dead letters by the first line of their error, by its pattern, by their ordering key and by their task.
 
 use super::{Query, ordering_key};
 use crate::auth::Caller;
 use crate::entries::PAGE_MAX;
 use crate::error::ApiError;
 use crate::extract::{self, Params};
+use crate::tasks::Task;
 use axum::Json;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -24,13 +25,15 @@ pub(crate) struct Summary {
     examined_bytes: u64,
     /// The `min_id` of the entries that were not examined.
     next: Option<String>,
-    /// The numbers of different errors, patterns and keys, including those that are not listed.
+    /// The numbers of different errors, patterns, keys and tasks, including those that are not listed.
     error_count: usize,
     pattern_count: usize,
     key_count: usize,
+    task_count: usize,
     errors: Vec<Bucket>,
     patterns: Vec<Pattern>,
     keys: Vec<Bucket>,
+    tasks: Vec<Bucket>,
 }
 
 /// The letters whose errors differ only in numbers or ids.
@@ -42,7 +45,7 @@ struct Pattern {
     line: Option<Name>,
 }
 
-/// The letters with one error or ordering key. Its IDs keep an action from affecting letters that arrive later.
+/// The letters with one error, ordering key or task. Its IDs keep an action from affecting letters that arrive later.
 #[derive(Serialize)]
 struct Bucket {
     value: Name,
@@ -58,11 +61,15 @@ pub(crate) async fn summary(caller: Caller, Params(query): Params<Query>) -> Res
     let mut scan = query.scan(&mut link).await?;
     let mut key_fields = KeyFields::ignoring_denials();
     let (mut total, mut errors, mut keys) = (0, IdsByValue::new(), IdsByValue::new());
+    let mut tasks = IdsByValue::new();
     while scan.examined < examined_max && scan.examined_bytes < EXAMINED_BYTES_MAX {
         let step = examined_max - scan.examined;
         let Some(page) = scan.next_page(&mut link, step).await? else { break };
-        for letter in &page {
+        for letter in page.iter().filter(|letter| query.matches_task(letter)) {
             total += 1;
+            if let Task::Named(task) = Task::of(letter.payload()) {
+                tasks.entry(task).or_default().push(letter.id);
+            }
             errors.entry(letter.error_line().into()).or_default().push(letter.id);
             if let Some(key) = ordering_key(&mut link, &mut key_fields, letter).await? {
                 keys.entry(key).or_default().push(letter.id);
@@ -78,9 +85,11 @@ pub(crate) async fn summary(caller: Caller, Params(query): Params<Query>) -> Res
         error_count: errors.len(),
         pattern_count,
         key_count: keys.len(),
+        task_count: tasks.len(),
         errors: largest(errors, count),
         patterns,
         keys: largest(keys, count),
+        tasks: largest(tasks, count),
     }))
 }
 

@@ -55,7 +55,7 @@ const steps = {
     await sees(page.getByRole("alert"), "wrong user name or password");
     await look("login");
     await logIn("", "secret");
-    await sees(page, "Healthy");
+    await page.getByRole("status", { name: "Health" }).getByRole("link").waitFor();
     await page.reload();
     await row("Nodes", "eu-1c").waitFor();
     await sees(card("Findings"), "no-archive");

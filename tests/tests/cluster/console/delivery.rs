@@ -29,7 +29,8 @@ async fn policies_and_timers_are_shown() {
         "{delete}"
     );
 
-    assert_eq!(http.get("timers?key=s").await.ok(), json!({"timers": [], "total": 0, "more": false}));
+    let empty = http.get("timers?key=s").await.ok();
+    assert_eq!(json!([empty["timers"], empty["total"], empty["more"]]), json!([[], 0, false]));
     for n in 0..15 {
         write(c, &format!("XSCHEDULE ADD s t{n} AT {} n {}", 9_000_000_000_000u64 - n, "x".repeat(600)))
             .await;

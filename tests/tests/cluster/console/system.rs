@@ -21,7 +21,7 @@ async fn an_operator_works_in_chromium() {
     let arguments =
         [u32::from(admin_port(&cluster, 0)), u32::from(cluster.plain_port(0)), victim].map(|n| n.to_string());
     // The walkthrough comes last, because it kills a node.
-    for script in ["jobs.mjs", "records.mjs", "walkthrough.mjs"] {
+    for script in ["jobs.mjs", "records.mjs", "tasks.mjs", "walkthrough.mjs"] {
         let mut browser = Command::new("node");
         browser.arg(format!("tests/clients/node/console/{script}")).args(&arguments).current_dir(workspace());
         let output = browser.output().expect("Node is installed: run ops/setup");
