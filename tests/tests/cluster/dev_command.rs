@@ -35,6 +35,7 @@ async fn faults_are_refused_where_they_cannot_work() -> Result<()> {
     let (code, _, messages) = dev("--faults --nodes 2", "true").await?;
     assert_eq!(code, Some(1));
     assert_has(&messages, "at least three nodes");
+    assert_has(&dev("--faults --peer-port 1", "true").await?.2, "leave out peer-port");
     let start = Command::new(weir_binary()?).args(["start", "--faults"]).output().await?;
     assert_has(&String::from_utf8(start.stderr)?, "unexpected argument '--faults'");
     Ok(())

@@ -77,6 +77,7 @@ pub(super) fn check(config: &Config, nodes: u16) -> anyhow::Result<()> {
         config.tls_port == 0 && config.tls_replica_port == 0 && !config.plain_port_tls,
         "--faults cannot read encrypted traffic: leave out tls-port, tls-replica-port and plain-port-tls"
     );
+    anyhow::ensure!(config.peer_port == 0, "--faults needs the default peer ports: leave out peer-port");
     Ok(())
 }
 
