@@ -9,6 +9,7 @@ import { MANAGE, MANAGE_WITH_REPLAY } from "./scripts.js";
 import type { Stream } from "./stream.js";
 import { checkNames, integer, label } from "./units.js";
 
+const PAGE_CHANGES_MAX = 100;
 const LIMIT_MAX = 10_000;
 
 export interface PauseOptions {
@@ -121,17 +122,30 @@ export abstract class Management<T> {
       throw new RangeError(`${operation}All takes one of the states ${states.join(", ")}; got ${inspect(state)}`);
     }
     const script = operation === "retry" ? MANAGE_WITH_REPLAY : MANAGE;
-    const words = [
-      operation,
-      state,
-      groupName(options.group),
-      Number(options.group == null),
-      Number(options.force === true),
-    ];
+    const words = [groupName(options.group), Number(options.group == null), Number(options.force === true)];
+    if (state === "scheduled") return this.#removeScheduled(words);
     for (let cursor = "", count: unknown; ;) {
-      [count, cursor] = await this[STREAM].change(script, "change_all", cursor, ...words);
+      [count, cursor] = await this[STREAM].change(script, "change_all", cursor, operation, state, ...words);
       if (!cursor) return count as number;
     }
+  }
+
+  /** A timer does not tell when it was added, so all jobs are listed before the first is removed. */
+  async #removeScheduled(words: (string | number)[]): Promise<number> {
+    const pages: [blocked: string[], delayed: string[]][] = [];
+    let cursor = "";
+    do {
+      let page: unknown;
+      [page, cursor] = await this[STREAM].read("scheduled_names", cursor);
+      pages.push(page as [string[], string[]]);
+    } while (cursor);
+    // Removing an input would release its dependents, so the blocked jobs go first, and the newest first.
+    const names = [...pages.flatMap(([blocked]) => blocked).reverse(), ...pages.flatMap(([, delayed]) => delayed)];
+    for (let start = 0; start < names.length; start += PAGE_CHANGES_MAX) {
+      const page = names.slice(start, start + PAGE_CHANGES_MAX);
+      [, cursor] = await this[STREAM].change(MANAGE, "remove_named", cursor, ...words, ...page);
+    }
+    return (await this[STREAM].read("remove_named", cursor, ...words))[0] as number;
   }
 
   async #changeJob(operation: string, job: string | number | JobInfo, options: ChangeOptions): Promise<boolean> {

@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Sequence
+from datetime import datetime
 from typing import NamedTuple
 
 from ._connection import Argument, Command
@@ -72,7 +73,11 @@ def encode_times(options: SubmitOptions) -> Command:
         due, wait_ms = due_time(delay)
         words += due
     if (debounce := options.get("debounce")) is not None:
-        wait_ms_max = min(max(MAX_DELAY_FACTOR * wait_ms, 1), DURATION_MS_MAX)
+        if wait_ms > DURATION_MS_MAX:
+            raise ValueError("with debounce, delay can be at most 365 days from now")
+        # The first submission's limit holds for all later ones, and a job must not run before the date that they name.
+        wanted_ms = DURATION_MS_MAX if isinstance(delay, datetime) else MAX_DELAY_FACTOR * wait_ms
+        wait_ms_max = min(max(wanted_ms, 1), DURATION_MS_MAX)
         if (max_delay := options.get("max_delay")) is not None:
             wait_ms_max = milliseconds("max_delay", max_delay, least=1)
         words += ["DEBOUNCE", label("debounce", debounce), wait_ms_max]

@@ -559,34 +559,12 @@ function operations.remove_named(cursor, group, all_groups, force, ...)
   return run.changed > changed_before and 1 or 0, cjson.encode(run)
 end
 
-local function blocked_from(from, count)
-  local range = from == '' and { 'COUNT', count } or { 'FROM', from, 'COUNT', count }
-  local page = redis.call('EXISTS', stream) == 1 and call_if_available('XINFO', 'JOBS', stream, 'BLOCKED', unpack(range))
-  return page and page[2] or {}, page and page[1]
-end
-
--- Removing an input would release its dependents, so the blocked jobs go first, and the newest first. Their list runs the
--- other way, so the first runs only collect its pages.
-local function remove_blocked(run, change)
-  if run.blocked_from then
-    local ids, next_from = blocked_from(run.blocked_from, ROWS_MAX)
-    if #ids > 0 then table.insert(run.pages, { run.blocked_from, #ids }) end
-    run.blocked_from = next_from or nil
-    return
-  end
-  local ids = blocked_from(unpack(table.remove(run.pages)))
-  for i = #ids, 1, -1 do
-    local record = record_of(stream, ids[i])
-    if record then change({ cursor = 'held:blocked:', id = record.id, group = record.group }) end
-  end
-end
-
 local function change_page(run, change, state, group, all_groups)
   local rows, next_cursor = operations.jobs(run.cursor, state, group, all_groups, PAGE_CHANGES_MAX)
   for _, row in ipairs(rows) do
     local job = as_map(row)
     local position = job.cursor:match('^dead:(.+)$') or state == 'waiting' and job.cursor
-    if position and is_before(run.last, position) or state == 'scheduled' and not job.due then
+    if position and is_before(run.last, position) then
       next_cursor = nil
       break
     end
@@ -597,17 +575,16 @@ end
 
 -- Retries or removes the listed jobs, a page in each run. The cursor has the counts so far, and a last run returns them.
 function operations.change_all(cursor, operation, state, group, all_groups, force)
-  local run = cursor ~= '' and cjson.decode(cursor)
-    or { changed = 0, left = 0, last = last_id_of(state), cursor = '', pages = {}, blocked_from = state == 'scheduled' and '' }
+  local run = cursor ~= '' and cjson.decode(cursor) or { changed = 0, left = 0, last = last_id_of(state), cursor = '' }
   if run.is_over then return outcome_of(run) end
-  if state ~= 'scheduled' and state ~= 'dead' and #groups_of(stream) > 0 and not groups_of(stream)[group] then
+  if state ~= 'dead' and #groups_of(stream) > 0 and not groups_of(stream)[group] then
     return no_group(group)
   end
   local changed_before = run.changed
   local function change(job)
     if all_groups == '1' or (job.group or group) == group then count_result(run, change_listed(operation, job, group, force)) end
   end
-  if run.blocked_from or #run.pages > 0 then remove_blocked(run, change) else change_page(run, change, state, group, all_groups) end
+  change_page(run, change, state, group, all_groups)
   while #warnings > PAGE_WARNINGS_MAX do table.remove(warnings) end
   return run.changed > changed_before and 1 or 0, cjson.encode(run)
 end
