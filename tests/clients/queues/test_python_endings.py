@@ -17,9 +17,9 @@ pytestmark = only_python
 CLEANS_UP = """
 import subprocess
 q.configure_tasks(attempts=1, concurrency=1)
-q.on_start(lambda: signal.signal(signal.SIGUSR1, signal.SIG_IGN) and None)
+if KIND == "plain":
+    q.on_start(lambda: signal.signal(signal.SIGUSR1, signal.SIG_IGN) and None)
 
-@q.task
 def plain():
     signal.signal(signal.SIGUSR2, signal.SIG_IGN)
     asyncio.run(asyncio.sleep(0))
@@ -31,13 +31,14 @@ def plain():
     finally:
         emit("finally", cancelled=current_job().cancelled.is_set())
 
-@q.task
 async def waits():
     try:
         emit("start", other=subprocess.Popen(["sleep", "600"]).pid)
         await asyncio.sleep(600)
     finally:
         emit("finally", cancelled=current_job().cancelled.is_set())
+
+q.task(globals()[KIND])
 """
 
 
@@ -47,7 +48,7 @@ async def waits():
 )
 def test_a_cancelled_handler_in_a_child_cleans_up(app, queue, name, cause, method):
     job = queue.submit({}, name=name, timeout="2s" if cause == "timeout" else None)
-    worker = start(app, CLEANS_UP, "--processes=1", "--grace=0s", f"--start-method={method}")
+    worker = start(app, f"KIND = {name!r}" + CLEANS_UP, "--processes=1", "--grace=0s", f"--start-method={method}")
     [started] = worker.wait_for("start")
     if cause == "cancel":
         job.cancel()

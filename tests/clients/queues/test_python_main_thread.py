@@ -1,4 +1,4 @@
-"""In a child process, both async and plain code can handle signals, which only the main thread may do."""
+"""In a child process, async code has the main thread. Plain code gets it if the worker has no async code."""
 
 import os
 import signal
@@ -39,7 +39,15 @@ def test_async_code_has_the_main_thread_beside_plain_handlers(app, queue, setup,
     q.on_start(lambda: None)
     q.on_start(lambda: use_signals("start"))
     q.on_stop(lambda: use_signals("stop"))
-    q.task(lambda: asyncio.run_coroutine_threadsafe(asyncio.sleep(0.001), loop).result(), name="plain")
+
+    async def query():
+        database.execute("select 1")
+
+    @q.task
+    def plain():
+        assert loop.is_running()
+        asyncio.run_coroutine_threadsafe(query(), loop).result()
+
     q.task(lambda: use_signals("hidden"), name="hidden")
 
     @q.task
@@ -74,10 +82,10 @@ def test_a_hooks_handler_of_sigterm_stays_and_plain_handlers_are_still_interrupt
 
     @q.worker(processes=1, attempts=1)
     def handle(job):
-        signal.signal(signal.SIGUSR2, signal.SIG_IGN)
         try:
             emit("job")
-            job.data and hang()
+            while job.data:
+                time.sleep(0.01)
         except JobInterrupted:
             emit("interrupted")
     """
@@ -104,9 +112,29 @@ def test_a_plain_handler_that_returns_a_coroutine_can_be_cancelled(app, queue):
         except asyncio.CancelledError:
             emit("cancelled")
 
-    q.worker(lambda job: wait(), processes=1)
+    waits = [wait]
+    q.worker(lambda job: waits[0](), processes=1)
     """
     job, worker = queue.submit(1), start(app, source)
     worker.wait_for("start")
     job.cancel()
     worker.wait_for("cancelled")
+
+
+@pytest.mark.parametrize("has_async_code", [False, True])
+def test_a_plain_handler_may_leave_its_own_loop_marked_as_running(app, queue, has_async_code):
+    """Playwright's sync API does that."""
+    source = f"""
+    if {has_async_code}:
+        q.on_start(lambda: asyncio.sleep(0))
+    q.on_stop(lambda: emit("stop"))
+
+    @q.worker(processes=1, attempts=1)
+    def handle(job):
+        asyncio._set_running_loop(asyncio.new_event_loop())
+        emit("job", is_main=threading.current_thread() is threading.main_thread())
+    """
+    queue.add_many([NewJob(1), NewJob(2)])
+    worker = start(app, source, "--drain")
+    assert worker.summary() == {"done": 2} and worker.events("stop"), worker.log
+    assert [each["is_main"] for each in worker.events("job")] == [not has_async_code] * 2

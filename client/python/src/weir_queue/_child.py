@@ -24,7 +24,7 @@ from ._fork_server import PARENT_CHECK_SECONDS, kill
 from ._held import TICK_SECONDS
 from ._job import Job
 from ._loop import Loop, run_loop
-from ._main_thread import MainThread
+from ._main_thread import MainThread, SideThread, has_async_code
 from ._options import Definition
 from ._signals import ignore_signals
 from ._threads import Threads
@@ -57,9 +57,16 @@ def serve_parent(definition: Definition, run: Sequence[Definition], pipe: Connec
     # The parent learns of a crash when the pipe closes, so a process that a handler forks must not keep it open.
     os.register_at_fork(after_in_child=pipe.close)
     _django.leave_parent()
-    main = None if all(each.is_async for each in definition.handlers) else MainThread()
-    with contextlib.suppress(EOFError, ConnectionError):  # The parent is gone.
-        (main.run if main else run_loop)(serve(definition, run, pipe, main))
+    main = None if has_async_code(definition) else MainThread()
+
+    def run_event_loop() -> None:
+        with contextlib.suppress(EOFError, ConnectionError):  # The parent is gone.
+            run_loop(serve(definition, run, pipe, main))
+
+    if main:
+        main.serve_beside(run_event_loop)
+    else:
+        run_event_loop()
     flush_spans()
     # A forked process does not run the exit function that would do this.
     if flush_events := getattr(sys.modules.get("sentry_sdk"), "flush", None):
@@ -80,9 +87,10 @@ async def serve(definition: Definition, run: Sequence[Definition], pipe: Connect
 
 class Session:
     def __init__(self, definition: Definition, loop: Loop, pipe: Connection, main: MainThread | None) -> None:
-        self.definition, self.pipe, self.main = definition, pipe, main
+        self.definition, self.pipe = definition, pipe
+        self.thread = main or SideThread(definition.title)
         self.outcomes: queue.SimpleQueue[Outcome] = queue.SimpleQueue()
-        self.executor = LocalExecutor(definition, loop, self._conclude, main)
+        self.executor = LocalExecutor(definition, loop, self._conclude, self.thread)
 
     def run_jobs(self, run: Sequence[Definition]) -> None:
         self.pipe.send(None)
@@ -94,8 +102,7 @@ class Session:
             flush_output()
             size = resident_bytes() if self.definition.child_bytes_max < math.inf else 0
             self.pipe.send(Reply(outcomes, size, any(each.stop_requested for each in run)))
-        if self.main:
-            self.main.is_interrupted = False
+        self.thread.is_interrupted = False
 
     def _call(self, request: Request) -> list[Outcome]:
         jobs: list[Job[Any]] = [Job(self.definition.stream, each) for each in request.jobs]
@@ -135,10 +142,10 @@ class Session:
         for job in jobs:
             job.cancelled.set()
         if all(each.job._is_cancelled() for each in lead.members):
-            if self.main and (lead.thread or not lead.needs_loop):
-                self.main.interrupt()
+            if lead.thread or not lead.needs_loop:
+                self.thread.interrupt()
             # A plain handler may be about to return a coroutine.
-            if not (self.main and lead.thread and lead.needs_loop):
+            if not (lead.thread and lead.needs_loop):
                 self.executor.loop.cancel(lead)
 
 

@@ -81,7 +81,6 @@ class LocalExecutor:
                 call = functools.partial(self.context.copy().run, self._run, attempt, handler)
                 self.threads.submit(call, functools.partial(self.on_end, attempt))
         if on_loop:
-            self.threads.recall_loop()
             self.loop.call_soon(functools.partial(self._create_tasks, on_loop), self.context)
 
     def cancel(self, attempt: Attempt) -> None:
@@ -169,7 +168,7 @@ class LocalExecutor:
         if result is None or not inspect.isawaitable(result):
             return result
         attempt.needs_loop = True
-        value, error = self.threads.run_on_loop(self._await(attempt, result), self.loop.loop)
+        value, error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
         try:
             if error is not None:
                 raise error

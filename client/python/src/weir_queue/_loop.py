@@ -97,15 +97,10 @@ def run_loop(main: Coroutine[Any, Any, R], waits_for_threads: Callable[[], bool]
             for task in asyncio.all_tasks(loop):
                 task.cancel()
             loop.run_until_complete(asyncio.wait(unfinished))
-        close_loop(runner, waits_for_threads())
-
-
-def close_loop(runner: asyncio.Runner, waits_for_threads: bool) -> None:
-    loop = runner.get_loop()
-    if any(task.get_name() == HANDLER_TASK for task in asyncio.all_tasks(loop)):
-        asyncio.set_event_loop(None)
-        loop.close()
-    else:
-        if not waits_for_threads:
-            loop.set_default_executor(concurrent.futures.ThreadPoolExecutor())
-        runner.close()
+        if any(task.get_name() == HANDLER_TASK for task in asyncio.all_tasks(loop)):
+            asyncio.set_event_loop(None)
+            loop.close()
+        else:
+            if not waits_for_threads():
+                loop.set_default_executor(concurrent.futures.ThreadPoolExecutor())
+            runner.close()

@@ -7,8 +7,8 @@ import functools
 import os
 import queue
 import threading
-from collections.abc import Callable, Coroutine
-from typing import Any, Self, TypeVar, TypeVarTuple
+from collections.abc import Callable
+from typing import Self, TypeVar, TypeVarTuple
 
 from ._unanswered import Caller
 
@@ -76,13 +76,6 @@ class Threads:
 
         self.submit(lambda: results.append(context.run(function, *arguments)), on_end)
         return asyncio.wrap_future(future)
-
-    def run_on_loop(self, coroutine: Coroutine[Any, Any, R], loop: asyncio.AbstractEventLoop) -> R:
-        """Lets a call in one of these threads wait for a coroutine."""
-        return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
-
-    def recall_loop(self) -> None:
-        """Returns once the event loop is in its own thread. Only `MainThread` moves it."""
 
     def close(self) -> None:
         for _ in range(self.started):
