@@ -3,7 +3,7 @@
 import math
 import pickle
 import threading
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from typing import Any
 
 import pytest
@@ -20,7 +20,7 @@ queue, other = Queue("redis://unused.invalid", "q"), Queue("redis://unused.inval
     [
         ({"unique": 0, "expires": "1s", "after": None}, "EXPIRE 1000 UNIQUE 0 FIELDS 1 data 1"),
         (
-            {"debounce": "d", "delay": datetime.fromtimestamp(2, timezone.utc)},
+            {"debounce": "d", "delay": datetime.fromtimestamp(2, UTC)},
             "AT 2000 DEBOUNCE d 31536000000 FIELDS 1 data 1",
         ),
         ({"debounce": "d", "delay": "2s"}, "IN 2000 DEBOUNCE d 20000 FIELDS 1 data 1"),
