@@ -77,6 +77,25 @@ def test_a_child_that_ignores_its_interruption_is_killed_before_its_key_continue
     assert has_ended(first["pid"]) and len(worker.events("interrupted")) == 1
 
 
+def test_a_shutdown_keeps_a_job_that_has_timed_out_until_its_child_has_cleaned_up(app, queue):
+    source = """
+    @q.worker(processes=1, timeout="200ms", backoff="1h")
+    def handle(job):
+        try:
+            hang()
+        finally:
+            emit("cleanup")
+            time.sleep(0.7)
+            emit("held", running=q.counts().running)
+    """
+    queue.add(1)
+    worker = start(app, source, "--grace=0s")
+    worker.wait_for("cleanup")
+    worker.process.send_signal(signal.SIGTERM)
+    assert [each["running"] for each in worker.finish().events("held")] == [1]
+    assert queue.counts().retrying == 1
+
+
 @pytest.mark.parametrize(("guard", "status"), [('if __name__ == "__main__":', 0), ("if True:", 1)])
 def test_a_program_can_spawn_its_own_children(app, queue, guard, status):
     source = f"""

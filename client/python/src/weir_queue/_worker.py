@@ -83,7 +83,10 @@ class Worker:
         result = Result("SILENT", "Shutdown: the worker stopped before the job was finished")
         self.held.advance()  # This returns the buffer.
         for attempt in (attempts := self.held.snapshot()):
-            attempt.settle_at, attempt.may_wait_for_room = 0, False
+            attempt.may_wait_for_room = False
+            # A child that is cleaning up is soon killed, and must not overlap the next attempt.
+            if not self.executor.can_kill:
+                attempt.settle_at = 0
         for attempt in attempts:
             self.leases.cancel(attempt, result, CLEANUP_SECONDS)
 
