@@ -1,6 +1,7 @@
 """An argument or a result arrives equal, or a warning says that it does not. Nothing here connects."""
 
 import dataclasses
+import enum
 import functools
 import json
 import random
@@ -195,3 +196,50 @@ def test_a_job_can_name_only_the_classes_of_its_annotation():
 def test_a_result_without_an_annotation_warns_like_an_argument(caplog):
     Returns("t", function_of(Any)).dump({1: "a"})
     assert "result has a key of type int" in caplog.text
+
+
+Color, Fruit = (enum.StrEnum(name, {"ORANGE": "orange"}) for name in ("Color", "Fruit"))
+Low, High = (enum.IntEnum(name, {"ONE": 1}) for name in ("Low", "High"))
+Open, Closed = (enum.Enum(name, {"ONE": 1}) for name in ("Open", "Closed"))
+
+
+class Width(NamedTuple):
+    pixels: int
+
+
+class Height(NamedTuple):
+    rows: int
+
+
+@pytest.mark.parametrize("send", [as_argument, as_result])
+@pytest.mark.parametrize(
+    ("hint", "values"),
+    [
+        (Color | Fruit, [Color.ORANGE, Fruit.ORANGE]),
+        (str | Color, ["orange", Color.ORANGE]),
+        (Color | str, ["orange", Color.ORANGE]),
+        (int | Low | High, [1, Low.ONE, High.ONE]),
+        (Open | Closed, [Open.ONE, Closed.ONE]),
+        (Width | Height, [Width(1), Height(1)]),
+    ],
+)
+def test_enums_and_named_tuples_keep_their_member_of_a_union(send, hint, values, caplog):
+    for value in values:
+        assert describe(send(hint, value)[0]) == describe(value)
+    assert describe(send(list[hint], values)[0]) == describe(values) and not caplog.records
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [(set[Color | Fruit], {Fruit.ORANGE}), (dict[Color | Fruit, int], {Fruit.ORANGE: 1}), (list[Any], [Low.ONE])],
+)
+def test_an_enum_member_that_cannot_be_restored_causes_a_warning(hint, value, caplog):
+    as_argument(hint, value)
+    assert "changes on its way" in caplog.text
+
+
+def test_a_model_that_asks_for_the_values_of_enums_gets_them(caplog):
+    class Paint(BaseModel, use_enum_values=True):
+        color: Color = Color.ORANGE
+
+    assert type(as_argument(Paint, Paint())[0].color) is str and not caplog.records

@@ -11,6 +11,7 @@ import sys
 from collections import deque
 from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
+from enum import Enum
 from typing import Any, TypeAlias
 
 from pydantic import BaseModel, Secret, SecretBytes, SecretStr, TypeAdapter
@@ -26,13 +27,19 @@ class Repairs:
     def __init__(self, adapter: "TypeAdapter[Any]") -> None:
         self.classes = {name_of(each): each for each in classes_in(adapter.core_schema)}
         """A job can name no other class than those in the annotation."""
+        configs = [
+            getattr(each, "model_config", getattr(each, "__pydantic_config__", {})) for each in self.classes.values()
+        ]
+        self.uses_enum_values = any(config.get("use_enum_values") for config in configs)
 
     def find(self, sent: Any, got: Any, path: Path = ()) -> Iterator[Repair]:
         """Compares a value with its copy from JSON. The kind "changed" marks what cannot be restored."""
-        if type(sent) is not type(got) and is_record(got) and self.classes.get(name_of(type(sent))) is type(sent):
+        is_lookalike = type(sent) is not type(got) and self._is_lookalike(sent, got)
+        is_other_class = is_lookalike or (type(sent) is not type(got) and is_record(got))
+        if is_other_class and self.classes.get(name_of(type(sent))) is type(sent):
             got = adapter_of(self.classes[name_of(type(sent))]).validate_json(stored := dump_record(sent))
             yield [path, "class", name_of(type(sent)), json.loads(stored)]
-        if type(sent) is not type(got) and (is_record(sent) or sent != got):
+        if type(sent) is not type(got) and (is_lookalike or is_record(sent) or sent != got):
             yield [path, "changed"]
         elif isinstance(sent, set | frozenset):
             if sent != got or self._differ_in_members(sent, got):
@@ -49,8 +56,23 @@ class Repairs:
             if isinstance(sent, BaseModel) and (unset := got.model_fields_set - sent.model_fields_set):
                 yield [path, "unset", *sorted(unset)]
             for step, item in items.items():
-                if type(item) not in (str, int, bool) or item != others[step]:
-                    yield from self.find(item, others[step], (*path, step))
+                other = others[step]
+                if type(item) not in (str, int, bool) or type(item) is not type(other) or item != other:
+                    yield from self.find(item, other, (*path, step))
+            if isinstance(sent, dict) and any(map(self._differ_in_class, sent, got)):
+                yield [path, "changed"]
+
+    def _is_lookalike(self, sent: Any, got: Any) -> bool:
+        """Enum members and named tuples of different classes can have the same JSON, and even compare equal."""
+        if isinstance(sent, Enum) and isinstance(got, Enum):
+            return bool(sent.value == got.value)
+        if isinstance(sent, Enum) or isinstance(got, Enum):
+            # With that setting, a model asks for the plain value.
+            return not self.uses_enum_values and bool(sent == got)
+        return (is_named_tuple(type(sent)) or is_named_tuple(type(got))) and bool(sent == got)
+
+    def _differ_in_class(self, sent: Any, got: Any) -> bool:
+        return type(sent) is not type(got) and self._is_lookalike(sent, got)
 
     def _differ_in_members(self, sent: Iterable[Any], got: Iterable[Any]) -> bool:
         equals = {each: each for each in got}
@@ -136,8 +158,10 @@ def name_of(record: type) -> str:
 
 def classes_in(schema: object) -> Iterator[type]:
     if isinstance(schema, dict):
-        if schema.get("type") in ("model", "dataclass") and isinstance(schema.get("cls"), type):
+        if schema.get("type") in ("model", "dataclass", "enum", "named-tuple") and isinstance(schema.get("cls"), type):
             yield schema["cls"]
+        elif schema.get("type") == "call" and is_named_tuple(schema.get("function")):
+            yield schema["function"]
         schema = [value for name, value in schema.items() if name != "default" or isinstance(value, dict)]
     if isinstance(schema, list | tuple):
         for each in schema:
@@ -146,6 +170,10 @@ def classes_in(schema: object) -> Iterator[type]:
 
 def is_record(value: object) -> bool:
     return isinstance(value, BaseModel) or (dataclasses.is_dataclass(value) and not isinstance(value, type))
+
+
+def is_named_tuple(kind: object) -> bool:
+    return isinstance(kind, type) and issubclass(kind, tuple) and hasattr(kind, "_fields")
 
 
 def items_of(value: Any) -> dict[Any, Any] | None:
