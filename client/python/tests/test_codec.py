@@ -243,3 +243,10 @@ def test_a_model_that_asks_for_the_values_of_enums_gets_them(caplog):
         color: Color = Color.ORANGE
 
     assert type(as_argument(Paint, Paint())[0].color) is str and not caplog.records
+
+
+def test_the_repairs_of_a_large_argument_are_compressed():
+    """Otherwise they could push a commit that release 0.1.4 accepts over its limit."""
+    value = [Sent(to="ann")] * 2000
+    arrived, document, everything = as_argument(list[Sent], value)
+    assert describe(arrived) == describe(value) and len(everything) < 1.2 * len(document)

@@ -56,7 +56,7 @@ class Arguments:
         return Repairable(values, needed) if needed else values
 
     def decode(self, data: object, stored_repairs: str | None = None) -> dict[str, Any]:
-        repairs = json.loads(stored_repairs) if stored_repairs else {}
+        repairs = decode_repairs(stored_repairs) if stored_repairs else {}
         if not isinstance(data, dict) or not isinstance(repairs, dict):
             raise TypeError(f"{self.task}: the job's data must be an object of the arguments by name")
         values = dict(data)

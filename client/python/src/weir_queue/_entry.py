@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypedDict, Unpack
 
 from ._connection import Argument, Command
-from ._json import encode_data, encode_json
+from ._json import compress_repairs, encode_data, encode_json
 from ._tracing import current_context
 from ._units import COUNT_MAX, Duration, check_names, due_time, integer, label, milliseconds
 
@@ -23,6 +23,7 @@ else:
 BYTES_MAX = 8 << 20
 DEFAULT_GROUP = "workers"
 REPAIRS, TIMEOUT, ATTEMPTS = "repairs", "timeout-ms", "max-attempts"
+PLAIN_REPAIRS_BYTES_MAX = 1024
 
 
 class FieldOptions(TypedDict, total=False):
@@ -161,7 +162,8 @@ def encode_fields(stream: str, data: object, options: FieldOptions) -> list[Argu
     if (attempts := options.get("attempts")) is not None:
         fields += [ATTEMPTS, integer("attempts", attempts, COUNT_MAX)]
     if isinstance(data, Repairable):
-        fields += [REPAIRS, encode_json(data.repairs)]
+        repairs = encode_json(data.repairs)
+        fields += [REPAIRS, compress_repairs(repairs) if len(repairs) > PLAIN_REPAIRS_BYTES_MAX else repairs]
     return fields
 
 

@@ -40,7 +40,7 @@ def compress_repairs(repairs: bytes) -> bytes:
     return b'"%s"' % base64.b64encode(zlib.compress(repairs)) if len(repairs) <= REPAIRS_BYTES_MAX else repairs
 
 
-def decode_repairs(stored: bytes) -> Any:
+def decode_repairs(stored: bytes | str) -> Any:
     if not isinstance(repairs := json.loads(stored), str):
         return repairs
     try:
