@@ -1,5 +1,7 @@
 """Jobs that arrive or become due while Python's `remove_all` runs."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 from programs import until
 from weir_queue import Counts, NewJob, Queue
@@ -36,3 +38,13 @@ def test_removing_all_scheduled_jobs_leaves_those_that_become_due_meanwhile(db, 
         assert queue.remove_all("scheduled") == 0
     queue.add("timer", delay="1h", id="once")
     assert queue.counts() == Counts(2, 0, 0, 0, 0)
+
+
+def test_removing_all_scheduled_jobs_finds_them_among_other_timers_of_their_millisecond(db, queue):
+    due = datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
+    for index in range(10):
+        queue.add_many([NewJob(index, delay=due)] * 25)
+        for token in (f"a{index}", f"z{index}"):
+            db("XSCHEDULE", "ADD", queue.name, token, "AT", int(due.timestamp()) * 1000, "data", 1)
+    assert queue.remove_all("scheduled") == 250
+    assert len(db("XSCHEDULE", "LIST", queue.name, "COUNT", 100)) == 20

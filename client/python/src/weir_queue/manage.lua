@@ -544,10 +544,13 @@ function operations.remove_named(cursor, group, all_groups, force, ...)
   for _, name in ipairs({ ... }) do
     local ms, id = name:match('^timer:(%d+):job:(.+)$')
     -- Cancelling a timer that has fired would end its deduplication.
-    if ms and tonumber(ms) >= listed_until then
-      local timers, next_ms = timers_from(ms)
+    -- The earlier timers of its millisecond have usually been removed, so a short list finds it.
+    local count = 4
+    while ms and not is_waiting[name] and tonumber(ms) >= listed_until do
+      local timers = redis.call('XSCHEDULE', 'LIST', stream, 'FROM', ms, 'COUNT', count)
       for _, timer in ipairs(timers) do is_waiting[name_of_timer(timer)] = true end
-      listed_until = tonumber(next_ms) or math.huge
+      listed_until = #timers < count and math.huge or timers[count][2]
+      count = count * 4
     end
     local record = not ms and record_of(stream, name:match('^held:(.+)$'))
     if is_waiting[name] then
