@@ -14,6 +14,8 @@ import { sizeOf } from "./socket.js";
 const START_MINUTES = 5;
 /** A cancelled handler has this long to react to its signal. */
 const CANCEL_MS = 1000;
+/** The longest time from a cancellation to the end of the child, with a margin. */
+export const CHILD_END_MS = 3 * CANCEL_MS + STOP_MS;
 const RESTART_PAUSE_MS = 1000;
 /** If this many children in a row end before their first job, the program cannot run in a child. */
 const EARLY_ENDS_MAX = 3;
@@ -142,9 +144,11 @@ export class Children implements Executor {
       report = await child.receive();
     }
     controller.signal.onabort = null;
-    if (controller.signal.aborted && performance.now() >= attempt.timeoutAt) {
-      // The handler may have left work running, which must not overlap the next attempt. The kill is still due.
+    if (controller.signal.aborted) {
+      // The handler may have left work running, which must not overlap the next attempt.
       child.send({ weir: "stop" });
+      // After a timeout, the kill is still due. Otherwise the stop hooks get their usual time.
+      if (performance.now() < attempt.timeoutAt) child.killAfter(STOP_MS + CANCEL_MS);
       await child.ended;
     }
     if (report?.weir !== "ended") {

@@ -147,6 +147,7 @@ export class Runner {
     const began = performance.now();
     while (this.#holdsJobs() && performance.now() < began + this.#graceMs) await sleep(TICK_MS);
     for (const worker of this.#workers) worker.returnJobs();
+    while (this.#workers.some((worker) => worker.awaitsChild)) await sleep(TICK_MS);
 
     const deadline = performance.now() + FLUSH_MS;
     const isBusy = (): boolean => this.#holdsJobs() || this.#workers.some((worker) => worker.taker.isTaking);

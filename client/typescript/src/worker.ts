@@ -6,8 +6,9 @@
 
 import { Admission } from "./admission.js";
 import { AheadIntake } from "./ahead.js";
+import type { Attempt } from "./attempt.js";
 import { BatchIntake } from "./batching.js";
-import { Children } from "./children.js";
+import { CHILD_END_MS, Children } from "./children.js";
 import { Backoff } from "./connection.js";
 import { ServerError, UnavailableError } from "./errors.js";
 import { type Executor, InProcess } from "./executor.js";
@@ -79,11 +80,20 @@ export class Worker {
 
   returnJobs(): void {
     const result: Result = { action: "SILENT", error: "Shutdown: the worker stopped before the job was finished" };
+    const hasChildren = this.definition.processes > 0;
     for (const attempt of this.jobs.held) {
-      attempt.settleAt = 0;
+      // A child that is cleaning up is soon killed, and must not overlap the next attempt.
+      if (!hasChildren) attempt.settleAt = 0;
       attempt.mayWaitForRoom = false;
-      this.jobs.cancel(attempt, result, CLEANUP_MS);
+      this.jobs.cancel(attempt, result, hasChildren ? CHILD_END_MS : CLEANUP_MS);
     }
+  }
+
+  /** Whether the result of a cancelled attempt waits for the end of its child process. */
+  get awaitsChild(): boolean {
+    const isAwaited = (attempt: Attempt): boolean =>
+      this.jobs.held.has(attempt) && performance.now() < attempt.settleAt;
+    return this.definition.processes > 0 && [...this.jobs.abandoned].some(isAwaited);
   }
 
   async close(): Promise<void> {

@@ -247,3 +247,32 @@ def test_a_child_that_has_timed_out_ends_before_its_job_runs_again(app, queue) -
     attempts = values(worker, "attempt")
     assert attempts == sorted(attempts) and worker.events("signalled")
     assert job.result("0s") == "second"
+
+
+@pytest.mark.parametrize("cause", ["shutdown", "timeout and shutdown", "cancel"])
+def test_a_job_is_kept_until_its_cancelled_child_has_ended(app, queue, cause) -> None:
+    """Work that the handler has left running could otherwise overlap the next attempt, or the next job of the key."""
+    job = queue.submit({}, timeout="200ms" if "timeout" in cause else None)
+    source = """
+        const { once } = await import("node:events");
+        let isCancelled = false;
+        q.onStop(async () => {
+          if (!isCancelled) return;
+          await sleep(500);
+          emit("held", (await q.counts()).running);
+        });
+        q.worker({ processes: 1, backoff: "1h" }, async (job) => {
+          emit("start");
+          await once(job.signal, "abort");
+          isCancelled = true;
+          emit("signalled");
+        });"""
+    worker = command(app, source, "--grace=0s")
+    worker.wait_for("signalled" if "timeout" in cause else "start")
+    if cause == "cancel":
+        job.cancel()
+    else:
+        worker.process.send_signal(signal.SIGTERM)
+    worker.wait_for("held")
+    assert values(worker, "held") == [1]
+    until(lambda: queue.counts().running == 0)
