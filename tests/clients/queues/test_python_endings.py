@@ -169,6 +169,28 @@ def test_an_endless_loop_slows_the_timeouts_of_other_queues_even_if_it_has_none(
     assert "keeps computing" in worker.log
 
 
+def test_a_long_job_that_releases_the_gil_does_not_slow_timeouts(app, queue):
+    source = """
+    import hashlib
+    from weir_queue import _leases
+
+    # A busy machine delays a thread's wakeup by much less than this.
+    sys.setswitchinterval(0.1)
+    _leases.LONG_SECONDS, timed_out = 0.05, threading.Event()
+
+    @q.worker(attempts=1, concurrency=2)
+    def handle(job):
+        while job.data == "hash" and not timed_out.is_set():
+            hashlib.sha256(bytes(8 << 20))
+        if job.data == "hang":
+            job.cancelled.wait()
+            timed_out.set()
+    """
+    queue.add_many([NewJob("hash"), NewJob("hang", timeout="800ms")])
+    worker = start(app, source, "--drain")
+    assert worker.summary() == {"done": 1, "failed": 1} and "keeps computing" not in worker.log
+
+
 def test_a_child_gets_none_of_the_parents_thread_local_state_and_finalizes_none(app, queue):
     source = """
     class Session:

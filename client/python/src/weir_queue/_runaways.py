@@ -15,6 +15,9 @@ from ._connection import log
 SAMPLE_SECONDS = 0.25
 # A job that does I/O waits this long for each computing thread, after every call. Python's default is 5 ms.
 SWITCH_SECONDS = 0.0002
+PROBES, PROBE_SECONDS = 5, 0.001
+# On a busy machine, a computing thread often does not run during a probe, so a delay counts for this long.
+CONTENDED_SECONDS = 3
 # Where threads have no clocks of their own, as on macOS, the CPU time of the process stands in.
 HAS_THREAD_CLOCKS = hasattr(time, "pthread_getcpuclockid")
 
@@ -26,6 +29,8 @@ class Runaways:
         """For each watched call, the CPU time of its thread at the last sample."""
         self.sampled_at = 0.0
         self.computing: list[Attempt] = []
+        self.is_probe_due = False
+        self.contended_until = 0.0
         self.has_warned = False
 
     def watch(self, attempt: Attempt) -> None:
@@ -45,13 +50,15 @@ class Runaways:
                 self.computing = [each for each in self.computing if each is not attempt]
 
     def count(self, has_timeouts: bool) -> int:
-        """A handler that was not cancelled may be healthy, so it counts only beside a job that could time out."""
+        """A handler that was not cancelled may be healthy, so it counts only if it delays a job that could time out."""
         if not self.cpu_seconds:
             return 0
         with self.lock:
             if (elapsed := time.monotonic() - self.sampled_at) >= SAMPLE_SECONDS:
                 self._sample(elapsed)
-            rivals = [each for each in self.computing if each.result or has_timeouts]
+            computing = self.computing
+        rivals = [each for each in computing if each.result or (has_timeouts and self._is_contended())]
+        with self.lock:
             if is_first := bool(rivals) and not self.has_warned:
                 self.has_warned = True
         if is_first:
@@ -61,7 +68,18 @@ class Runaways:
             log.warning(message, rivals[0].job._stream.name, kind, rivals[0].job)
         return len(rivals)
 
+    def _is_contended(self) -> bool:
+        """CPU time does not show this, because code in C may release the GIL while it computes."""
+        if self.is_probe_due:
+            self.is_probe_due = False
+            # A thread that holds the GIL yields it only after another has waited for the switch interval.
+            delay = sorted(wake_delay() for _ in range(PROBES))[PROBES // 2]
+            if delay >= sys.getswitchinterval():
+                self.contended_until = time.monotonic() + CONTENDED_SECONDS
+        return time.monotonic() < self.contended_until
+
     def _sample(self, elapsed: float) -> None:
+        self.is_probe_due = True
         before = self.cpu_seconds
         self.cpu_seconds = {each: cpu_seconds(thread) for each in before if (thread := each.thread) is not None}
         # The threads share at most one core, and a busy machine may give them much less.
@@ -69,6 +87,12 @@ class Runaways:
             each for each, now in self.cpu_seconds.items() if now - before[each] > elapsed / (10 * len(before))
         ]
         self.sampled_at += elapsed
+
+
+def wake_delay() -> float:
+    began = time.perf_counter()
+    time.sleep(PROBE_SECONDS)
+    return time.perf_counter() - began - PROBE_SECONDS
 
 
 def cpu_seconds(thread: int) -> float:
