@@ -210,15 +210,16 @@ async fn a_blocked_client_is_served_between_scripts_that_alternate_between_slots
     const EXPECT_NONE: &str = "assert(redis.call('LLEN', KEYS[2]) == 0)";
     let cluster = start(1, "--shards 1").await;
     let (mut blocked, mut observer) = (connect(&cluster, 0).await, connect(&cluster, 0).await);
-    blocked.send(&words("BLPOP {a0}list 0")).await.expect("sent");
-    ask_until(&mut observer, "INFO clients", |info| info.contains("blocked_clients:1")).await;
-    check_order_across_slots(
-        &cluster,
-        &alternating("a", 2, 8),
-        |at| if at == 2 { PUSH } else { EXPECT_NONE },
-    )
-    .await;
-    assert_eq!(receive(&mut blocked).await, "[{a0}list, job]");
+    // The slot of the blocked client either recurs, or is followed only by others.
+    let others = [vec!["b".to_owned()], alternating("c", 2, 8)].concat();
+    for (tags, pushes_at) in [(alternating("a", 2, 8), 2), (others, 0)] {
+        let list = format!("{{{}}}list", tags[pushes_at]);
+        blocked.send(&words(&format!("BLPOP {list} 0"))).await.expect("sent");
+        ask_until(&mut observer, "INFO clients", |info| info.contains("blocked_clients:1")).await;
+        check_order_across_slots(&cluster, &tags, |at| if at == pushes_at { PUSH } else { EXPECT_NONE })
+            .await;
+        assert_eq!(receive(&mut blocked).await, format!("[{list}, job]"));
+    }
 }
 
 #[tokio::test]

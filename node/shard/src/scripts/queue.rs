@@ -123,6 +123,15 @@ impl ScriptQueue {
         requests.into_iter().rev().for_each(|request| self.ready.push_front(request));
     }
 
+    /// Moves the ready scripts of these connections behind the others, for which they could end many rounds early.
+    pub(crate) fn let_others_pass(&mut self, connections: &BTreeSet<ConnectionId>) {
+        if !connections.is_empty() {
+            let is_theirs =
+                |request: &ScriptRequest| request.connection.is_some_and(|id| connections.contains(&id));
+            self.ready.make_contiguous().sort_by_key(is_theirs);
+        }
+    }
+
     /// Runs the first of `requests` outside the batcher once `earlier` has ended. The others wait for it.
     pub(crate) fn run_alone(
         &mut self,

@@ -98,14 +98,13 @@ impl ScriptRounds {
             replay.include(placing.draft);
             placing.draft.predictions = Predictions::new(replay.epoch, placing.draft.next_position());
             let is_light = bytes + placing.draft.bytes() <= REPLAY_INLINE_BYTES_MAX;
-            let (is_chained, mut disturbed) = (round.is_chained, false);
-            // Whether a group of a chained round has failed, and the keys on which blocked clients have been served.
-            let (mut is_broken, mut served) = (false, Vec::new());
+            let (chained, mut disturbed) = (round.chained.clone(), false);
+            // Whether apply will not reach the state on which the next group ran.
+            let mut is_broken = false;
             for mut group in self.run(round, replay, placing.draft.stamp.now_ms, is_light).await {
                 self.cost.record(group.len(), group.steps);
                 all_placed &= !group.has_outgrown;
-                is_broken |= served.contains(&group.reach);
-                if is_chained && is_broken {
+                if is_broken && !chained.is_empty() {
                     later.extend(group.postpone());
                     continue;
                 }
@@ -135,10 +134,8 @@ impl ScriptRounds {
                     later.extend(group.discard());
                     continue;
                 }
-                is_broken |= disturbed;
-                if placing.draft.next_position() > position + 1 {
-                    served.push(group.reach);
-                }
+                // Serving a blocked client changes the versions that all later writes get, in any slot.
+                is_broken |= disturbed || placing.draft.next_position() > position + 1;
                 requeue(&mut group, &mut alone, &mut later);
                 match outcome {
                     Some(outcome) => placed.logged.push((group, outcome)),
@@ -146,7 +143,11 @@ impl ScriptRounds {
                     None => {}
                 }
             }
+            let has_ended_early = !later.is_empty();
             self.queue.put_back(later);
+            if has_ended_early {
+                self.queue.let_others_pass(&chained);
+            }
         }
         if !placed.read_only.is_empty() {
             // Read-only results need leadership to be confirmed. If the draft has commands, its commit does
@@ -212,7 +213,7 @@ impl ScriptRounds {
     /// [`ROUND_WAIT_MAX`].
     async fn run(&mut self, mut round: Round, mut replay: Replay, now_ms: u64, is_light: bool) -> Vec<Group> {
         let trials = self.trials.clone();
-        if !round.is_chained {
+        if !round.is_chained() {
             // Run the oldest requests first, because the round may run out of time.
             round.groups.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
         }

@@ -140,11 +140,12 @@ impl Trials {
         let until = RoundEnd { at: Instant::now() + ROUND_TIME_MAX, room_min };
         let progress = Progress::up_to(SHORT_STEPS);
         let mut groups: Vec<Group> = Vec::with_capacity(round.groups.len());
+        let is_chained = round.is_chained();
         for (reach, left) in round.groups {
             let has_ended = groups.last().is_some_and(|last| {
                 let is_repeat = || groups.iter().any(|group| group.reach == reach);
                 until.is_reached(&trial)
-                    || round.is_chained && (!last.left.is_empty() || !trial.is_predicting() && is_repeat())
+                    || is_chained && (!last.left.is_empty() || !trial.is_predicting() && is_repeat())
             });
             groups.push(match has_ended {
                 true => Group::new(reach, left, trial.now_ms()),
