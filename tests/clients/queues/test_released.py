@@ -1,4 +1,4 @@
-"""The scenarios of release 0.1.3 pass unchanged with the current libraries and server."""
+"""The scenarios of releases 0.1.3 and 0.1.4 pass unchanged with the current libraries and server."""
 
 import subprocess
 import sys
@@ -14,8 +14,9 @@ RACY = "test_results_share_a_request_with_a_take_for_the_free_slots"
 
 @pytest.mark.slow
 @pytest.mark.parametrize("subject", ["adding", "working", "python", "typescript"])
-def test_the_released_scenarios_pass(subject: str, weir: Path, tmp_path: Path) -> None:
-    released.extract(tmp_path, "tests/clients/queues")
+@pytest.mark.parametrize("release", released.COMMITS)
+def test_the_released_scenarios_pass(release: str, subject: str, weir: Path, tmp_path: Path) -> None:
+    released.extract(tmp_path, "tests/clients/queues", release=release)
     for name in ("client", "ops"):
         (tmp_path / name).symlink_to(ROOT / name)
     command = [sys.executable, "-m", "pytest", f"tests/clients/queues/test_{subject}.py", f"--weir={weir}"]
