@@ -28,6 +28,7 @@ const isStreamSubject = (name) => /^(stream|shard|all streams|the remaining)\b/.
 export const isGapInStreams = ({ subjects }) => subjects.some(isStreamSubject);
 
 export function target({ code, db, stream: key, group }) {
+  if (key === undefined) return link("cluster");
   if (group === undefined) return link("stream", { db, key, tab: /cron|timer|interval|overdue/.test(code) ? "scheduled" : null });
   return link("group", { db, key, group, tab: Object.keys(TABS).find((tab) => TABS[tab].includes(code)) ?? "policy" });
 }

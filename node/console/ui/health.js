@@ -18,6 +18,9 @@ const LISTED_MAX = 5;
 /** These findings are advice about a queue that works. Any other warning about a stream counts as a problem. */
 const ADVICE = /^(unbounded-stream|huge-stream|large-entries|idle-consumers|short-.*)$/;
 
+/** These findings name no stream, but stop jobs on a cluster that is otherwise healthy. */
+const OF_NODES = new Set(["commits-refused", "waiting-fan-outs"]);
+
 async function checkAll(previous) {
   // Repeated denials would fill the ACL log.
   if (previous?.denial) return previous;
@@ -33,11 +36,11 @@ async function checkAll(previous) {
   }
 }
 
-const problemsIn = (report) => casesOf(report?.findings ?? []).filter(({ stream, severity, code }) => stream !== undefined && severity !== "note" && !ADVICE.test(code));
+const problemsIn = (report) => casesOf(report?.findings ?? []).filter(({ stream, severity, code }) => (stream !== undefined || OF_NODES.has(code)) && severity !== "note" && !ADVICE.test(code));
 
 function Problems({ problems }) {
   const worst = problems.find(({ severity }) => severity === "critical") ?? problems[0];
-  const lines = new Set(problems.map(({ stream, group, summary }) => `${stream}${group === undefined ? "" : ` / ${group}`}: ${summary}`));
+  const lines = new Set(problems.map(({ stream, group, summary }) => stream === undefined ? summary : `${stream}${group === undefined ? "" : ` / ${group}`}: ${summary}`));
   const title = [...lines].slice(0, LISTED_MAX).join("\n");
   return html`
     <a class="badge ${worst.severity === "critical" ? "bad" : "warn"}" href=${target(worst)} title=${title}>

@@ -72,8 +72,8 @@ pub(super) struct Report {
     pub(super) charged_bytes: Option<u64>,
     /// The guarded commits that it has refused since it started.
     pub(super) commits_refused: u64,
-    /// The groups whose fan-outs it has recently refused.
-    pub(super) groups_with_waiting_fan_outs: u64,
+    /// Whether it has recently refused a fan-out, because job records fill their share of its memory.
+    pub(super) has_waiting_fan_outs: bool,
     /// By group number.
     pub(super) replicas: BTreeMap<u32, Replica>,
 }
@@ -162,7 +162,7 @@ impl<'a> Reporter<'a> {
             membership_version: map.membership.version,
             charged_bytes: Some(self.shards.charged_bytes()),
             commits_refused: self.shards.commits_refused(),
-            groups_with_waiting_fan_outs: self.shards.groups_with_waiting_fan_outs(),
+            has_waiting_fan_outs: self.shards.has_waiting_fan_outs(),
             replicas,
         }
     }

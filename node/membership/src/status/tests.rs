@@ -130,9 +130,9 @@ fn headroom_counts_the_shards_that_a_node_may_inherit() {
 #[test]
 fn waiting_fan_outs_are_reported_although_the_node_is_not_full() {
     let mut survey = healthy();
-    report(&mut survey, 1).groups_with_waiting_fan_outs = 1;
+    report(&mut survey, 1).has_waiting_fan_outs = true;
     let status = summarize(&survey);
-    assert!(verdict(&status).2.contains(&"commits-refused") && status.is_settled());
+    assert!(verdict(&status).2.contains(&"waiting-fan-outs") && status.is_settled());
 }
 
 #[test]

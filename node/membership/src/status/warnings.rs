@@ -168,14 +168,13 @@ impl List<'_> {
                     report.commits_refused
                 );
                 self.add("commits-refused", message);
-            } else if report.groups_with_waiting_fan_outs > 0 {
+            } else if report.has_waiting_fan_outs {
                 let message = format!(
                     "{name} has recently refused commits that submit jobs, because job records fill their share of \
-                     memory (groups: {}). Their workers repeat them as other jobs finish: if a queue does not \
-                     advance, raise maxmemory",
-                    report.groups_with_waiting_fan_outs
+                     its memory. Their workers repeat them as other jobs finish: if a queue does not advance, raise \
+                     maxmemory"
                 );
-                self.add("commits-refused", message);
+                self.add("waiting-fan-outs", message);
             }
         }
     }

@@ -104,7 +104,7 @@ fn is_checked(one: &Submission) -> bool {
 pub(super) fn refuse(core: &Core, one: Submission, shortage: Shortage) {
     if one.command.is_commit() {
         core.metrics.commits_refused.inc();
-        core.refused_fan_outs.note(&one.command);
+        core.refused_fan_outs.note(&one.command, shortage);
     }
     if let Some(sender) = one.sender {
         sender.send(Answer::Reply { reply: shortage.into(), index: 0 });

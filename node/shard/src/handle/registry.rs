@@ -130,10 +130,10 @@ impl Shards {
         self.all().iter().map(|shard| shard.0.core.metrics.commits_refused.get()).sum()
     }
 
-    /// The number of groups whose fan-outs these replicas have recently refused.
+    /// Whether these replicas have recently refused a fan-out, because job records fill their share of the memory.
     #[doc(hidden)]
-    pub fn groups_with_waiting_fan_outs(&self) -> u64 {
-        self.all().iter().map(|shard| shard.0.core.refused_fan_outs.recent().len() as u64).sum()
+    pub fn has_waiting_fan_outs(&self) -> bool {
+        self.all().iter().any(|shard| shard.0.core.refused_fan_outs.wait_for_records())
     }
 
     /// Serves [`Rpc::Blocks`](weir_cluster::rpc::Rpc::Blocks) to a verified member.

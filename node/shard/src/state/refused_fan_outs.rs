@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 use weir_env::time::{Duration, Instant, timeout};
-use weir_stream::{Command, Database, Key};
+use weir_stream::{Command, Database, Key, Shortage};
 
 /// Workers repeat a refused fan-out at least every minute.
 const KEPT: Duration = Duration::from_secs(150);
@@ -19,12 +19,17 @@ type Group = (Database, Key, Bytes);
 pub(crate) struct RefusedFanOuts {
     groups: Mutex<BTreeMap<Group, Instant>>,
     added: Notify,
+    /// When one was last refused because job records fill their share.
+    for_records_at: Mutex<Option<Instant>>,
 }
 
 impl RefusedFanOuts {
     /// Records a refused command, if it is a fan-out.
-    pub(crate) fn note(&self, command: &Command) {
+    pub(crate) fn note(&self, command: &Command, shortage: Shortage) {
         let Some((database, key, name)) = command.fan_out_group() else { return };
+        if shortage == Shortage::JobIds {
+            *self.for_records_at.lock() = Some(Instant::now());
+        }
         // Copies, so that the map does not keep the buffer of a request alive.
         let group = (database, Key::copy_from_slice(&key), Bytes::copy_from_slice(&name));
         let mut groups = self.groups.lock();
@@ -33,6 +38,11 @@ impl RefusedFanOuts {
         {
             self.added.notify_one();
         }
+    }
+
+    /// Whether one was recently refused because job records fill their share of the memory.
+    pub(crate) fn wait_for_records(&self) -> bool {
+        self.for_records_at.lock().is_some_and(|at| at.elapsed() < KEPT)
     }
 
     /// The groups, in order.

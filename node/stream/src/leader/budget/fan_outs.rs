@@ -21,8 +21,12 @@ const HELD_PER_BYTE_LEFT_FOR_NEWEST: u64 = 64;
 const RECORD_BYTES: u64 = 200;
 /// The records of the newest jobs take about this fraction of `maxmemory`.
 const NEWEST_DIVISOR: u64 = 64;
-/// Once unfinished jobs take this fraction of `maxmemory`, only one ordering key at a time adds more.
+/// Once the jobs in a stream take this fraction of `maxmemory`, only one long ordering key at a time adds more.
 const ALL_KEYS_DIVISOR: u64 = 2;
+/// A key is *long* if its waiting jobs take this fraction.
+const LONG_KEY_DIVISOR: u64 = 64;
+/// While this fraction is free, the key that has the turn is not waiting for memory.
+const AMPLE_ROOM_DIVISOR: u64 = 4;
 /// A stream in which no job was submitted or has ended for this long may be waiting for that commit.
 const STALLED_AFTER_MS: u64 = 10_000;
 /// The same for a stream with many ended records, which can be removed only after 100 s.
@@ -112,15 +116,28 @@ impl Budget {
         if !records.has_more_after(entry, self.newest_jobs()) {
             return Rank::Newest;
         }
-        let group = guard.and_then(|guard| stream.groups.get(&guard.group));
-        let flow = group.and_then(|group| group.index()).filter(|flow| flow.has_ordered_key(entry));
-        let Some((group, flow)) = group.zip(flow) else { return Rank::Older };
+        let keyed = guard.and_then(|guard| {
+            let group = stream.groups.get(&guard.group)?;
+            Some((group, group.index()?, group.index()?.ordered_backlog(entry)?))
+        });
+        let Some((group, flow, backlog)) = keyed else { return Rank::Older };
         let mut newest = records.queued_before(EntryId::MAX).take(self.newest_jobs() as usize);
         let newest = newest.find(|id| group.pending().get(*id).is_none());
-        // If the newest job's key cannot use its turn, the next key to commit takes it over.
-        let has_turn = newest.is_some_and(|id| flow.holds_back(entry, id) || flow.has_paused_key(id))
-            || !has_progress_within(records, STALLED_WITH_ENDED_AFTER_MS, machine);
-        if has_turn { Rank::AheadOfNewest } else { Rank::InOtherKey }
+        // The next key to commit takes over a turn that is not being used. With this much room, no key waits for memory.
+        let is_unused = |newest: EntryId| {
+            flow.has_paused_key(newest)
+                || newest.ms.saturating_add(STALLED_WITH_ENDED_AFTER_MS) < machine.last_stamp_ms()
+                    && self.room(machine) > Some(self.memory.bytes_max / AMPLE_ROOM_DIVISOR)
+        };
+        if newest.is_some_and(|id| flow.holds_back(entry, id) || is_unused(id))
+            || !has_progress_within(records, STALLED_WITH_ENDED_AFTER_MS, machine)
+        {
+            Rank::AheadOfNewest
+        } else if backlog * RECORD_BYTES > self.memory.bytes_max / LONG_KEY_DIVISOR {
+            Rank::InLongKey
+        } else {
+            Rank::Older
+        }
     }
 
     /// A fan-out waits because it would take the last memory from other clients, or because other jobs are freeing some.
@@ -131,8 +148,8 @@ impl Budget {
         unapplied_bytes: u64,
         machine: &Machine,
     ) -> bool {
-        if fan_out.rank == Rank::InOtherKey
-            && self.exceeds_share_of_keys(stream.records().map_or(0, Records::unfinished_bytes))
+        if fan_out.rank == Rank::InLongKey
+            && self.exceeds_share_of_keys(stream.records().map_or(0, Records::queued_bytes))
         {
             return true;
         }
@@ -184,7 +201,7 @@ enum Rank {
     Newest,
     /// The newest waiting one waits for it in their ordering key. Only one key at a time thus gets the last of the memory.
     AheadOfNewest,
-    /// It is older, and has another ordering key.
-    InOtherKey,
+    /// It is older, and many jobs wait behind it in another ordering key.
+    InLongKey,
     Older,
 }

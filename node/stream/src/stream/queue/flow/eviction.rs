@@ -79,9 +79,10 @@ impl Flow {
         own.map(|(_, mark)| mark.count.min(self.deferred())).sum()
     }
 
-    /// Whether the entry is known to have an ordering key whose jobs run one at a time.
-    pub(crate) fn has_ordered_key(&self, entry: EntryId) -> bool {
-        self.tag_of(entry).and_then(|tag| self.gate(tag.key)).is_some_and(|gate| gate.is_ordered())
+    /// How many entries are known to wait in the entry's ordering key, if its jobs run one at a time.
+    pub(crate) fn ordered_backlog(&self, entry: EntryId) -> Option<u64> {
+        let gate = self.gate(self.tag_of(entry)?.key).filter(|gate| gate.is_ordered())?;
+        Some(gate.counts.of(Stage::Queued) + self.deferred_of(gate.key.name.get()))
     }
 
     /// Whether the entry is known to have an ordering key that is paused or blocked by a dead letter.

@@ -62,9 +62,9 @@ impl Records {
         self.sizes.bytes - self.detail_memory_bytes().max(self.sizes.movable)
     }
 
-    /// The part of [`Records::index_bytes`] that is freed only once jobs end.
-    pub(crate) fn unfinished_bytes(&self) -> u64 {
-        self.index_bytes().saturating_sub(self.ended_bytes() - self.detail_memory_bytes())
+    /// An estimate of the part of [`Records::index_bytes`] that the unfinished jobs in the stream take.
+    pub(crate) fn queued_bytes(&self) -> u64 {
+        self.index_bytes() / self.len().max(1) * self.index(Index::Queued).len()
     }
 
     /// An estimate of the memory that only dead jobs pin. They may share their inputs, which limits it.

@@ -181,6 +181,22 @@ fn keys_with_several_fan_outs_each_drain_one_after_another() {
 }
 
 #[test]
+fn a_stuck_key_with_half_of_the_memory_holds_back_a_long_key_briefly_and_a_short_one_never() {
+    for (backlog, waits) in [(0, false), (30, true)] {
+        let mut node = Node::new(keyed(1, None), 1 + backlog, 1, &[]);
+        let [receipt] = node.shard.receipts("worker");
+        let job = |id: &str, key| xsubmit(Xsubmit { fields: words(&format!("k {key}")), ..submitting(id) });
+        (0..650).for_each(|n| node.apply(&job(&format!("stuck-job-{n}"), "stuck")));
+        assert!(BUDGET.may_refuse_fan_outs(&node.shard.machine));
+        let commit = exec(vec![job("a", "0"), job("b", "0"), guard(SettleAction::Done, &[receipt])]);
+        assert_eq!(BUDGET.exceeded_share(&commit, &node.shard.machine, 0).is_some(), waits);
+        node.shard.wait_ms(111_000);
+        node.apply(&xsubmit(Xsubmit { when: Some(ExpireWhen::In(1000)), ..submitting("recent") }));
+        assert_eq!(BUDGET.exceeded_share(&commit, &node.shard.machine, 0), None);
+    }
+}
+
+#[test]
 fn a_paused_key_leaves_its_turn_to_the_others() {
     let mut node = Node::new(keyed(1, None), 400, 20, &[8]);
     while node.refusals == 0 {
