@@ -31,7 +31,7 @@ jobs:
     runs-on: macos-15
     steps:
       - uses: actions/checkout@v7
-      - run: rustup update stable && brew install just
+      - run: rustup default 1.95 && brew install just
       - run: just archive
       - uses: actions/upload-artifact@v7
         with:
