@@ -1,4 +1,4 @@
-//! Passes the options that make the release binary smaller, if the linker and the system support them.
+//! Passes an option that makes the release binary smaller, if the linker supports it.
 //! Also tells the program its optimization level.
 
 use std::env::var;
@@ -6,8 +6,6 @@ use std::process::Command;
 
 /// Folds identical functions. LLD, gold and mold can, GNU ld cannot.
 const FOLD: &str = "-Wl,--icf=all";
-/// Packs the relocations. Loading the result needs glibc 2.36 or musl 1.2.4.
-const PACK: &str = "-Wl,-z,pack-relative-relocs";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -19,10 +17,6 @@ fn main() {
     }
     if probe(FOLD).is_some() {
         println!("cargo::rustc-link-arg-bins={FOLD}");
-    }
-    let runs = |program| Command::new(program).output().is_ok_and(|output| output.status.success());
-    if var("HOST") == var("TARGET") && probe(PACK).is_some_and(runs) {
-        println!("cargo::rustc-link-arg-bins={PACK}");
     }
 }
 
