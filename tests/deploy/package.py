@@ -1,5 +1,6 @@
 """Static checks of the package. The test of docs/deployment.md installs and runs it."""
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,8 +24,20 @@ def check(dist: Path, directory: Path) -> Iterator[str]:
     run("lintian", "--fail-on", "error,warning", package)
     yield "lintian reports no errors or warnings"
 
+    if "VERSION_CODENAME=bookworm" in Path("/etc/os-release").read_text():
+        depends = run("dpkg-deb", "--field", package, "Depends")
+        expect(re.findall(r"libc6 \(>= ([\d.]+)\)", depends), ["2.34"], "the oldest glibc")
+        yield "built on Debian 12, it needs glibc 2.34"
+
     run("dpkg-deb", "--extract", package, directory)
     usr = directory / "usr"
+    licenses = (usr / "share/doc/weir/THIRD-PARTY-LICENSES.txt").read_text()
+    for notice in ("Tokio Contributors", "Lua.org, PUC-Rio", "Jason Evans", "preact "):
+        expect(notice in licenses, True, f"the third-party licences name {notice!r}")
+    run("promtool", "check", "config", usr / "share/weir/monitoring/prometheus.yml")
+    expect("panels" in json.loads((usr / "share/weir/monitoring/dashboard.json").read_text()), True, "the dashboard")
+    yield "it has the third-party licences, the alerts and the dashboard"
+
     # Checks that the program exists.
     unit = usr / "lib/systemd/system/weir.service"
     unit.write_text(unit.read_text().replace("=/usr/bin/", f"={usr}/bin/"))
