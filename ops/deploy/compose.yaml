@@ -32,6 +32,14 @@ x-node: &node
 services:
   n1:
     <<: *node
+    # The other nodes use the image that this builds.
+    build:
+      context: ../..
+      dockerfile: ops/deploy/Dockerfile
+      args:
+        BUILD_IMAGE:
+        BASE_IMAGE:
+        PROFILE: ${WEIR_PROFILE:-release}
     command: [start, --name, n1]
     volumes: ["n1:/var/lib/weir"]
     ports: ["127.0.0.1:6379:6379", "127.0.0.1:27001:27001"]

@@ -1,6 +1,7 @@
 """Validates the compose file, and runs the commands and environment that Docker Compose renders from it."""
 
 import json
+import re
 import secrets
 import shutil
 import subprocess
@@ -56,6 +57,11 @@ def check(image: Image, directory: Path) -> Iterator[str]:
     password = secrets.token_hex(16)
     services = json.loads(run(*compose, "config", "--format", "json", env={"WEIR_PASSWORD": password}))["services"]
     yield "the file is valid, and needs a password"
+
+    build = services["n1"]["build"]
+    recipes = (Path(build["context"], build["dockerfile"]), ROOT / "ops/deploy/Containerfile")
+    expect(*(re.findall(r"^USER .*", path.read_text(), re.MULTILINE | re.DOTALL) for path in recipes), "the settings")
+    yield "its image from source has the settings of the packaged image"
 
     project = Project(image, directory, services)
     for name in services:

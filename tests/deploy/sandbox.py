@@ -98,7 +98,7 @@ class Image:
 
     def __init__(self, context: Path, directory: Path, network: Network) -> None:
         storage = ["--root", directory / "storage", "--runroot", directory / "run", "--storage-driver", "vfs"]
-        run("buildah", *storage, "build", "--pull-never", "--tag", "weir", context)
+        run("buildah", *storage, "build", "--pull-never", "--tag", "weir", "--file", context / "Dockerfile", context)
         self.config = json.loads(run("buildah", *storage, "inspect", "--type", "image", "weir"))["OCIv1"]["config"]
         container = run("buildah", *storage, "from", "--pull-never", "weir").strip()
         self.root = Path(run("buildah", *storage, "mount", container).strip())
