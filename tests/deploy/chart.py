@@ -1,6 +1,8 @@
 """Takes a Helm release through its life, while a client writes through its Service."""
 
 import json
+import re
+import shutil
 import threading
 import urllib.error
 from collections.abc import Iterator
@@ -128,12 +130,26 @@ def check_install(release: Release) -> Iterator[str]:
         expect(reason in refusal, True, f"the refusal of {value}, {refusal!r}")
     yield "bad values are refused"
 
+    parent = release.directory / "parent"
+    shutil.copytree(CHART, parent / "charts/weir")
+    dependency = {"name": "weir", "version": "*", "condition": "weir.enabled"}
+    (parent / "Chart.yaml").write_text(
+        json.dumps({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]})
+    )
+    for enabled in ("true", "false"):
+        manifests = run(release.helm, "template", parent, f"--set=weir.enabled={enabled},weir.image.repository=weir")
+        expect("kind: StatefulSet" in manifests, enabled == "true", f"a StatefulSet with weir.enabled={enabled}")
+    yield "a parent chart turns it on and off"
+
     release.install("tls.enabled=true")
     nodes = release.healthy_nodes()
     expect(sorted(node["zone"] for node in nodes), ["a", "b", "c"], "the nodes' zones")
     chart_version = json.loads(run(release.helm, "list", "--output=json"))[0]["app_version"]
     expect(chart_version, nodes[0]["version"], "appVersion in Chart.yaml")
     expect(release.client().config_get("maxmemory"), {"maxmemory": str(819 << 20)}, "maxmemory")
+    address = release.addresses()["weir-0"]
+    listeners = run("ip", "netns", "exec", address, "ss", "--no-header", "--listening", "--tcp", "--numeric", "--ipv6")
+    expect({":6379", ":7001", ":17001", ":27001"} - set(re.findall(r":\d+", listeners)), set(), "ports without IPv6")
     visible = release.api.kubectl("get", "pods,configmaps", "--output=json") + run("ps", "-eww", "-o", "args")
     expect(release.password in visible, False, "the password is visible")
     yield "`helm install --wait` with TLS, in three zones and a restricted namespace"

@@ -11,7 +11,7 @@
 
 {{- /* The rest is for client buffers, the log cache, and a second copy of a shard during catch-up. */}}
 {{- $mebibytes := mul (regexFind "^[0-9]+" .Values.memory) (ternary 1024 1 (hasSuffix "Gi" .Values.memory)) }}
-{{- $settings := dict "dir" "/var/lib/weir/data" "replace" true "bind" "0.0.0.0" "plain-port" 6379
+{{- $settings := dict "dir" "/var/lib/weir/data" "replace" true "bind" "0.0.0.0 -::" "plain-port" 6379
   "maxmemory" (printf "%dmb" (max 1 (div (mul $mebibytes 40) 100))) }}
 {{- if .Values.tls.enabled }}
 {{- $settings = merge $settings (dict "tls-port" 7001 "plain-port-tls" true "tls-cluster" true "tls-auth-clients" "no"
