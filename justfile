@@ -251,6 +251,13 @@ image:
 chart:
     "$(ops/conda-install kubernetes-helm)/helm" package ops/deploy/chart --destination target/dist
 
+# Package the Python and TypeScript libraries into target/dist
+[private, group("release")]
+worker-libraries:
+    mkdir -p target/dist
+    pip wheel --quiet --no-deps --wheel-dir target/dist client/python
+    npm pack --silent --pack-destination target/dist ./client/typescript
+
 # Pack the two programs into target/dist, on systems such as macOS where `dist` does not run
 [private, group("release")]
 archive: build

@@ -8,7 +8,21 @@ on:
 permissions:
   contents: read
 jobs:
+  # All steps together take longer than one job may.
+  plan:
+    runs-on: ubuntu-24.04
+    outputs:
+      jobs: ${{ steps.plan.outputs.jobs }}
+    steps:
+      - uses: actions/checkout@v7
+      - id: plan
+        run: echo "jobs=$(python3 ops/lib/nightly.py)" >>"$GITHUB_OUTPUT"
   nightly:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        only: ${{ fromJSON(github.event.schedule == '17 9 * * 0' && '["build,coverage"]' || needs.plan.outputs.jobs) }}
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
@@ -23,12 +37,12 @@ jobs:
         uses: actions/cache@v5
         with:
           path: target/tmp/weir-*
-          key: releases-${{ hashFiles('tests/tests/cluster/upgrade/rolling.rs') }}
-      - run: just nightly ${{ github.event.schedule == '17 9 * * 0' && '--only coverage' || '' }}
+          key: releases-${{ strategy.job-index }}-${{ hashFiles('tests/tests/cluster/upgrade/rolling.rs') }}
+      - run: just nightly --only ${{ matrix.only }}
       - uses: actions/upload-artifact@v7
         if: always()
         with:
-          name: results
+          name: results-${{ strategy.job-index }}
           if-no-files-found: ignore
           path: |
             target/*.json

@@ -6,7 +6,10 @@ permissions:
   contents: read
 jobs:
   linux:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     container:
       image: rust:1.95-bookworm
       # Tests mount volumes and create namespaces.
@@ -19,12 +22,16 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: ops/setup deploy
+      - run: apt-get update && apt-get install -y --no-install-recommends buildah
+      - run: rustup component add llvm-tools
       - run: just dist
-      - run: just image chart
+      - run: just image
+      # These are the same for all architectures.
+      - if: runner.arch == 'X64'
+        run: just chart worker-libraries
       - uses: actions/upload-artifact@v7
         with:
-          name: linux
+          name: linux-${{ runner.arch }}
           path: target/dist/weir*
           if-no-files-found: error
   macos:

@@ -2,8 +2,11 @@
 
 Steps share three builds of the whole workspace: `dev` (that of `just ci`), `ci` and `release`. Avoid `cargo -p` in a
 step: it selects other features, and so compiles most crates again.
+
+Run as a program, this prints the jobs of the hosted workflow: a JSON list of values for `--only`.
 """
 
+import json
 from typing import NamedTuple
 
 
@@ -17,6 +20,8 @@ class Step(NamedTuple):
 INSTALL_TEST = "the_readme_installs"
 # These run only when --only names them.
 ON_REQUEST = {"coverage"}
+# GitHub ends a job after six hours. The rest is for its setup.
+JOB_MINUTES_MAX = 330
 
 
 def step(name: str, minutes_max: int, purpose: str, *commands: str) -> Step:
@@ -115,3 +120,19 @@ def select(first_seed: int, only: list[str]) -> list[Step]:
     if unknown := wanted - {one.id for one in known}:
         raise ValueError(f"unknown step {min(unknown)!r}; `just nightly --list` shows the steps")
     return [one for one in known if (one.id in wanted if only else one.id not in ON_REQUEST)]
+
+
+def jobs() -> list[str]:
+    """Divides the steps into jobs that each begin with `build`, and whose time limits fit into a hosted job."""
+    build, = select(0, ["build"])
+    groups = [[build]]
+    for one in select(0, []):
+        if one != build:
+            if sum(other.minutes_max for other in groups[-1]) + one.minutes_max > JOB_MINUTES_MAX:
+                groups.append([build])
+            groups[-1].append(one)
+    return [",".join(one.id for one in group) for group in groups]
+
+
+if __name__ == "__main__":
+    print(json.dumps(jobs()))
