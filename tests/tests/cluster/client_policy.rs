@@ -240,6 +240,26 @@ async fn a_late_failure_does_not_release_the_attempt_of_another_consumer() -> Ou
 }
 
 #[tokio::test]
+async fn without_a_policy_a_failure_after_a_pause_leaves_the_entry_to_its_new_owner() -> Outcome {
+    let (cluster, client) = setup(None).await;
+    let id = add(&client).await;
+    let lease = 600 * MS;
+    let mut driven = Driven::start(client.worker("s", "g", "c").lease(lease).deliveries_max(1)).await;
+    let late = driven.expect(id, 1).await;
+    // The test and the worker share one thread, so this pauses the worker.
+    let mut other = std::net::TcpStream::connect(("127.0.0.1", cluster.port(0)))?;
+    std::thread::sleep(lease);
+    std::io::Write::write_all(&mut other, format!("XCLAIM s g other 0 {id} JUSTID\r\n").as_bytes())?;
+    std::io::Read::read_exact(&mut other, &mut [0])?;
+    // Its handler gets the failure before the worker gets a reply to a renewal.
+    drop(late.succeed);
+    wait_for("the loss", async || (!late.delivery.is_ours()).then_some(())).await;
+    assert_eq!(driven.worker.stop().await?.dead_lettered, 0);
+    assert_eq!(client.xpending_entries("s", "g", 1).await?[0].consumer, "other");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_running_worker_follows_a_policy_that_is_set_and_removed() -> Outcome {
     let (_cluster, client) = setup(None).await;
     let id = add(&client).await;

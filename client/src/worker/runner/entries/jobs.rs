@@ -4,7 +4,7 @@ use super::outbox::Outbox;
 use crate::router::jittered;
 use crate::worker::delivery::Ownership;
 use crate::worker::runner::{Context, EntryEvent, GroupPolicy, HandlerResult, Handlers};
-use crate::worker::{Config, Delivery, LEASE_MIN, ops};
+use crate::worker::{Config, Delivery, LEASE_MIN, ops, receipt_ops};
 use crate::{Entry, EntryId, Error, Settle};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -75,6 +75,16 @@ impl Job {
             State::Retrying(at) | State::Exhausted(_, at) => Some(at),
             _ => None,
         }
+    }
+
+    /// Whether other workers may have claimed the entry, because it was not renewed for long.
+    fn is_doubtful(&self, policy: &GroupPolicy, now: Instant) -> bool {
+        now - self.confirmed > policy.lease() * 2 / 3
+    }
+
+    /// A retry or a dead letter would take the entry from a new owner, so a doubtful one waits for a renewal.
+    fn is_due(&self, policy: &GroupPolicy, now: Instant) -> bool {
+        self.due().is_some_and(|at| at <= now && (self.confirmed >= at || !self.is_doubtful(policy, now)))
     }
 
     /// Starts the job's handler, its redelivery, or its move to the dead-letter stream.
@@ -215,7 +225,7 @@ impl Jobs {
         let mut started = 0;
         for (id, job) in &mut self.held {
             let can_start = job.is_ready() && started < idle_slots;
-            let is_due = !policy.is_set() && job.due().is_some_and(|at| at <= now);
+            let is_due = !policy.is_set() && job.is_due(policy, now);
             if can_start || is_due {
                 job.advance(cx, handlers, *id);
                 started += 1;
@@ -336,8 +346,7 @@ impl Jobs {
         let mut is_doubtful = policy.is_set();
         for (id, job) in self.held.iter().filter(|(_, job)| !job.ownership.is_lost()) {
             ids.push(*id);
-            // Other workers may have claimed an entry that was not renewed for this long.
-            is_doubtful |= now - job.confirmed > lease * 2 / 3;
+            is_doubtful |= job.is_doubtful(policy, now);
         }
         if ids.is_empty() {
             return;
@@ -357,7 +366,15 @@ impl Jobs {
         lost: Result<Vec<EntryId>, Error>,
     ) {
         self.is_renewing = false;
-        let Ok(lost) = lost else { return self.renew_at(Instant::now() + policy.lease() / 12) };
+        let lost = match lost {
+            Ok(lost) => lost,
+            Err(error) => {
+                if !receipt_ops::is_transient(&error) {
+                    tracing::warn!(target: "weir_client", %error, "cannot renew leases");
+                }
+                return self.renew_at(Instant::now() + policy.lease() / 12);
+            }
+        };
         for id in ids {
             let Some(job) = self.held.get_mut(&id) else { continue };
             if policy.is_set() && job.confirmed > sent {
