@@ -1,6 +1,6 @@
 //! The requests that a worker sends for jobs with receipts.
 
-use super::parking::{FAN_OUT_DELAY, Parking, fans_out};
+use super::parking::{Parking, fans_out};
 use super::tally::Tally;
 use super::{Config, ops};
 use crate::command::Cmd;
@@ -234,12 +234,12 @@ async fn settle_by_id(
 }
 
 /// Acknowledges a job together with its writes and its result. Waits while the cluster is unavailable or full, so that
-/// neither uses up the job's attempts.
+/// neither uses up the job's attempts. A refused fan-out that cannot be parked fails with the server's error.
 pub(super) async fn commit(
     client: Client,
     config: Config,
     mut commit: Commit,
-    (full_warning, parking): (FullWarning, Parking),
+    (full_warning, parking): (FullWarning, Option<Parking>),
 ) -> Result<Guarded, Error> {
     let (receipt, mut failures, mut unknown) = (commit.receipt, 0, 0);
     let (mut waiting, mut parked) = (None, None);
@@ -269,17 +269,14 @@ pub(super) async fn commit(
             if !fans_out(&commit.writes) {
                 waiting.get_or_insert_with(|| full_warning.waiting.charge(1));
             } else if parked.is_none() {
-                parked = parking.park(&commit.writes);
-                let why = format!("CommitFailed: {error}");
-                let give_back = Settlement::failure(Settle::Silent, Some(FAN_OUT_DELAY), &why);
-                if parked.is_none() && give_back.call(&client, &config, &[receipt]).await.is_ok() {
-                    return Ok(Guarded::Stale);
-                }
+                parked =
+                    Some(parking.as_ref().and_then(|parking| parking.park(&commit.writes)).ok_or(error)?);
             }
         } else {
             tracing::warn!(target: "weir_client", id = %receipt.id, %error, "failed to commit a job; retrying");
         }
-        let extra_pause = if parked.is_some() { parking.pause() } else { Duration::ZERO };
+        let extra_pause =
+            parking.as_ref().filter(|_| parked.is_some()).map_or(Duration::ZERO, Parking::pause);
         weir_env::time::sleep(client.inner.backoff(failures) + extra_pause).await;
     }
 }

@@ -190,6 +190,26 @@ async fn a_run_waits_for_room_without_repeating_its_handlers() -> Outcome {
 }
 
 #[tokio::test]
+async fn a_refused_fan_out_returns_its_run_so_that_other_keys_can_make_room() -> Outcome {
+    let (cluster, client) = setup(Some(attempts(1).key_field("key"))).await;
+    let queue = client.queue("s");
+    let job = |n: u64, key| NewJob::new(&n).key(key).group("g");
+    let jobs = queue.submit_many([job(0, "a"), job(1, "a")]).await?;
+    let mut batches = Batches::start(client.worker("s", "g", "c").concurrency(1).runs(true)).await;
+    let batch = batches.expect(&[0, 1], 1).await;
+    queue.submit(job(2, "b")).await?;
+    fill(&cluster, &client).await?;
+
+    batch.jobs[0].submit(&queue, job(3, "c"))?;
+    batch.jobs[0].submit(&queue, job(4, "d"))?;
+    batch.finish(&client, &[]);
+    let _other_key = batches.expect(&[2], 1).await;
+    wait_until("the return", async || super::records::state(&jobs[0]).await == JobState::Retrying).await;
+    assert_eq!(client.xlen(super::DEAD).await?, 0);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_job_that_is_cancelled_in_a_run_commits_nothing() -> Outcome {
     let (_cluster, client) = setup(Some(attempts(2).key_field("key"))).await;
     let jobs = client.queue("s").submit_many((0..5_u64).map(|n| NewJob::new(&n).key("k").group("g"))).await?;

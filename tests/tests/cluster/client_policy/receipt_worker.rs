@@ -148,6 +148,25 @@ async fn a_late_success_finishes_the_next_attempt_unless_it_depends_on_its_lease
 }
 
 #[tokio::test]
+async fn a_late_success_of_a_joint_retry_finishes_the_next_attempt() -> Outcome {
+    let (_cluster, client) = setup(Some(attempts(9))).await;
+    let crash = async || client.raw("XGROUP DELCONSUMER").key("s").args(["g", "c"]).query::<i64>().await;
+    let id = add(&client).await;
+    client.raw("XTAKE").key("s").args(["g", "c", "TOGETHER", "64"]).query::<()>().await?;
+    crash().await?;
+    let mut driven = Driven::start(client.worker("s", "g", "c").concurrency(64).lease(HOUR)).await;
+    let late = driven.expect(id, 2).await;
+    crash().await?;
+    let is_taken =
+        async || client.xinfo_entry("s", "g", id).await.is_ok_and(|info| info.state == EntryState::Running);
+    wait_until("the worker has taken the retry", is_taken).await;
+    let _ = late.succeed.send(());
+    until_nothing_is_pending(&client).await;
+    assert!(driven.calls.is_empty());
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_worker_that_requires_receipts_does_not_start_without_transactions() {
     let (cluster, _admin) = setup(Some(attempts(9))).await;
     let builder = restricted(&cluster, "-multi").await.worker("s", "g", "c").require_receipts();

@@ -6,9 +6,10 @@ use super::leases::{Leases, Stage};
 use super::pace::JOBS_MAX;
 use super::results::Results;
 use super::suspects::{Limit, Suspects};
+use crate::worker::parking::FAN_OUT_DELAY;
 use crate::worker::receipt_ops::{self, Settlement};
 use crate::worker::runner::{Context, GroupPolicy, HandlerResult, Success};
-use crate::{EntryId, Error, Guarded, Receipt, Settle, Settled};
+use crate::{EntryId, Error, Guarded, Receipt, Settle, Settled, TakenJob};
 use weir_env::time::Instant;
 
 /// Each attempt is either in `leases` or in `results`. `buffer` and `commits` refer to held ones.
@@ -93,13 +94,12 @@ impl Attempts {
     /// A process that pauses for longer than `ACKWAIT` can lose its job to its own blocked `XTAKE`.
     pub(super) fn reuse_success(&mut self, id: EntryId) {
         let Some(number) = self.results.reusable_success(id) else { return };
-        let is_next = |receipt: &Receipt| {
-            let job = self.leases.unstarted_job(*receipt);
-            job.is_some_and(|job| job.attempt == number + 1)
-        };
-        let next = self.leases.receipts(id).find(is_next);
-        if let Some(receipt) = next {
-            self.results.note_success(id, number + 1);
+        // A joint retry that has expired does not count, so the next attempt repeats its number.
+        let is_next = |job: &&TakenJob| job.attempt == number + 1 || job.is_suspect && job.attempt == number;
+        let next =
+            self.leases.receipts(id).filter_map(|receipt| self.leases.unstarted_job(receipt)).find(is_next);
+        if let Some(&TakenJob { receipt, attempt, .. }) = next {
+            self.results.note_success(id, attempt);
             self.buffer.remove(receipt);
             self.settle(receipt, Settlement::DONE);
         }
@@ -165,6 +165,8 @@ impl Attempts {
         if let Err(error) = result {
             if receipt_ops::exceeds_notes_limit(&error) {
                 handled.requests.on_error = Some((Settle::Fatal, None));
+            } else if error.is_full() {
+                handled.requests.on_error = Some((Settle::Silent, Some(FAN_OUT_DELAY)));
             }
             let contents = if has_record { "result and the attached writes" } else { "attached writes" };
             handled.failure = Some(format!("cannot commit the {contents}: {error}"));

@@ -53,14 +53,15 @@ impl Commits {
         if success.commit.fits_batch() {
             self.unsent.push(success);
         } else {
-            self.send_alone(cx, success);
+            self.send_alone(cx, success, false);
         }
     }
 
-    pub(super) fn send_alone(&self, cx: &Context, success: Success) {
+    /// A job with followers in its run is not parked, because they would keep their room while it waits.
+    pub(super) fn send_alone(&self, cx: &Context, success: Success, has_followers: bool) {
         let Success { commit, handled } = success;
         let receipt = commit.receipt;
-        let refusals = (self.full_warning.clone(), self.parking.clone());
+        let refusals = (self.full_warning.clone(), (!has_followers).then(|| self.parking.clone()));
         let commit = receipt_ops::commit(cx.client.clone(), cx.config.clone(), commit, refusals);
         cx.send(async move { ReceiptEvent::Committed(receipt, Box::new(handled), commit.await) });
     }

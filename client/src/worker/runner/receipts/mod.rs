@@ -373,7 +373,7 @@ impl Receipts {
                 self.attempts.on_verdict(cx, success, verdict);
             } else {
                 // A single job may have caused the error.
-                self.attempts.commits.send_alone(cx, success);
+                self.attempts.commits.send_alone(cx, success, false);
             }
         }
     }

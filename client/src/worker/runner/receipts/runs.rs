@@ -60,6 +60,10 @@ impl Run {
         sharing.count()
     }
 
+    fn has_more_jobs(&self) -> bool {
+        !self.succeeded.is_empty() || self.running > 0 || !self.waiting.is_empty() || self.setback.is_some()
+    }
+
     fn note_commit(&mut self) {
         self.is_committing = false;
         self.commit_jobs_max = self.commit_jobs_max.map(|jobs| jobs.saturating_mul(2));
@@ -163,7 +167,7 @@ impl Runs {
         if count > 1 {
             commits::send_together(cx, head, run.succeeded.drain(..count).collect());
         } else if let Some(success) = run.succeeded.pop_front() {
-            attempts.commits.send_alone(cx, success);
+            attempts.commits.send_alone(cx, success, run.has_more_jobs());
         } else if run.running == 0
             && run.waiting.is_empty()
             && let Some(run) = self.by_head.remove(&head)
