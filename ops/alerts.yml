@@ -373,7 +373,18 @@ groups:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}{{ with $labels.group }}, group {{ . }}{{ end }}: {{ $value }} jobs could start, but none runs or finishes; start the workers"
           runbook_url: docs/runbooks.md#weirqueuestalled
       - alert: WeirJobsFailing
-        expr: weir_group_failing_entries > weir:group:recently_finished
+        # Withdrawn jobs do not count as finished. Those that were held make that too low, so the jobs that are done are a floor.
+        expr: |
+          weir_group_failing_entries > weir:group:recently_finished
+          or (
+            weir_group_failing_entries > clamp_min(
+              weir:group:recently_finished
+                - ignoring (group, group_hash) group_left () (weir:stream:withdrawn - min_over_time(weir:stream:withdrawn[5m])),
+              0
+            )
+            unless weir_group_failing_entries
+              <= ignoring (group, group_hash, state) group_left () increase(weir_stream_jobs_ended_total{state="done"}[5m])
+          )
         for: 5m
         labels: { severity: warning }
         annotations:

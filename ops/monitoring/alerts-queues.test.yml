@@ -68,6 +68,28 @@ tests:
               summary: "Stream s, group g: 30 jobs could start, but none runs or finishes; start the workers"
               runbook_url: docs/runbooks.md#weirqueuestalled
 
+  # The handlers of s fail while its other jobs are cancelled. The other queue works, and its held jobs are cancelled.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_stream_entries_added_total{instance="n1",shard="0",stream="s"}', values: 30+10x20 }
+      - { series: 'weir_stream_jobs_ended_total{instance="n1",shard="0",stream="s",state="cancelled"}', values: 0+10x20 }
+      - { series: 'weir_stream_jobs_ended_total{instance="n1",shard="0",stream="s",state="done"}', values: 7x20 }
+      - { series: 'weir_group_backlog{instance="n1",shard="0",stream="s",group="g"}', values: 30x20 }
+      - { series: 'weir_group_failing_entries{instance="n1",shard="0",stream="s",group="g"}', values: 20x20 }
+      - { series: 'weir_stream_entries_added_total{instance="n1",shard="0",stream="served"}', values: 30+10x20 }
+      - { series: 'weir_stream_jobs_ended_total{instance="n1",shard="0",stream="served",state="cancelled"}', values: 0+50x20 }
+      - { series: 'weir_stream_jobs_ended_total{instance="n1",shard="0",stream="served",state="done"}', values: 0+10x20 }
+      - { series: 'weir_group_backlog{instance="n1",shard="0",stream="served",group="g"}', values: 30x20 }
+      - { series: 'weir_group_failing_entries{instance="n1",shard="0",stream="served",group="g"}', values: 20x20 }
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: WeirJobsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1, shard: "0", stream: s, group: g }
+            exp_annotations:
+              summary: "Stream s, group g: 20 jobs are being retried, and fewer have finished lately; see weir pending"
+              runbook_url: docs/runbooks.md#weirjobsfailing
+
   # A queue has no group until minute 10.
   - interval: 1m
     input_series:
