@@ -164,8 +164,8 @@ impl Service {
         if self.intake.is_blocked(Instant::now()) {
             let name = self.cluster.map().name_of(self.cluster.me());
             return Some(format!(
-                "automatic repair waits for memory on {name}, whose idle streams are not moving to disk: raise \
-                 its maxmemory, or check the leaders and the disk space of its shards"
+                "a move off a dead node waits for memory on {name}, whose idle streams are not moving to disk: \
+                 raise its maxmemory, or check the leaders and the disk space of its shards"
             ));
         }
         self.repair_obstacle.lock().clone()

@@ -194,6 +194,7 @@ async fn a_node_without_files_stops_counting_while_its_memory_can_be_backed_up()
     }
     ask_until(&mut client, &format!("SET {key} 2"), |reply| reply.starts_with("-MISCONF")).await;
     assert_has(&warning(&cluster, 1, "data-lost").await, "weir backup create");
+    assert_has(&ask(&mut connect(&cluster, 0).await, "SAVE").await, "weir backup create");
     assert_eq!(probe(&cluster, 1, "/readyz/node").await.trim(), "ready");
     assert_has(&run_weir(&cluster, 1, "rebalance --replicas 1 --yes", 1).await.stderr, "has lost its files");
     let backup = cluster.dir.path().join("backup");

@@ -75,6 +75,9 @@ pub(super) fn now(node: &Arc<Node>, session: &mut Session, call: ObserveCall) ->
 /// Executes a command that [`now`] has returned.
 pub(super) async fn later(node: &Arc<Node>, call: ObserveCall) -> Reply {
     match call {
+        ObserveCall::Save if !node.meta.has_files(node.number()) => {
+            error("ERR this node has lost its files; copy the data with `weir backup create`")
+        }
         ObserveCall::Save => match save(node).await {
             true => Reply::Ok,
             false if node.shards.all().iter().any(|s| s.group().snapshot_stats().last_failed) => {

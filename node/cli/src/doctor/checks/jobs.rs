@@ -90,9 +90,10 @@ fn starved_jobs(group: &Group, context: &Context) -> Verdict {
     }
     Ok(group.overdue(context)?.map(|overdue| {
         let evidence = format!("{overdue}; only retries started during the check ({})", HumanCount(retries));
-        let remedy = "upgrade the workers and finalize the cluster's upgrade, so that retries alternate with other jobs. \
-                      Until then, add workers or lengthen the delays of the retries. If `weir keys` shows that the job \
-                      waits for a retry of its own key, end that retry instead";
+        let remedy = "if `weir keys` shows that the job waits for a retry of its own key, repair that job, or discard it \
+                      with `weir ack STREAM GROUP ID --db N`. Otherwise upgrade the workers and finalize the cluster's \
+                      upgrade, so that retries alternate with other jobs. Until then, add workers or lengthen the delays \
+                      of the retries";
         Case::new(Warning, evidence, remedy)
     }))
 }
