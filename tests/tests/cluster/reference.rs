@@ -2,25 +2,20 @@
 //!
 //! Each test fails if its page is stale. With `WEIR_WRITE_PAGES=1` (`just reference`) it rewrites the page.
 
+mod cli;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use weir_harness::process::{sim_binary, weir_binary};
+use weir_harness::process::weir_binary;
 use weir_harness::testing::{ask, assert_has, http_get, plain, script, start};
 
 const SETTINGS_INTRO: &str = "# Settings reference
 
 <!-- Generated from `weir config` by `just reference`. Do not edit. -->
-";
-
-const CLI_INTRO: &str = "# Command-line reference
-
-<!-- Generated from `--help` by `just reference`. Do not edit. -->
-
-[`weir`](#weir) is the server and [`weir-sim`](#weir-sim) is the [simulator](../internals/simulation.md).
 ";
 
 const METRICS_INTRO: &str = "# Metrics reference
@@ -73,19 +68,6 @@ fn the_settings_page_matches_weir_config() {
     check_page("settings.md", &page);
 }
 
-#[test]
-fn the_cli_page_matches_the_help_texts() {
-    let weir = weir_binary().expect("weir");
-    let config = stdout(&weir, &["config"]);
-    let sections: Vec<&str> = config
-        .lines()
-        .filter_map(|line| line.strip_prefix("#[ ")?.trim_end_matches(" ]").split(':').next())
-        .collect();
-    let server = command_help(&weir, &["weir"], &sections);
-    let simulator = command_help(&sim_binary().expect("weir-sim"), &["weir-sim"], &[]);
-    check_page("cli.md", &format!("{CLI_INTRO}{server}{simulator}"));
-}
-
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "resident memory is reported only on Linux")]
 async fn the_metrics_page_lists_every_metric() {
@@ -132,34 +114,6 @@ fn link_pages(text: &str) -> String {
         None => word.to_owned(),
     };
     text.split(' ').map(link).collect::<Vec<_>>().join(" ")
-}
-
-/// Renders the help of `command` and its subcommands. A link replaces the flags in `setting_sections`.
-fn command_help(program: &Path, command: &[&str], setting_sections: &[&str]) -> String {
-    let help = stdout(program, &[&command[1..], &["--help"]].concat());
-    let mut text = format!("\n#{} {}\n\n```text\n", "#".repeat(command.len()), command.join(" "));
-    let (mut section, mut has_settings, mut subcommands) = ("", false, Vec::new());
-    for line in help.lines().map(str::trim_end) {
-        if !line.is_empty() && !line.starts_with(' ') {
-            section = line.trim_end_matches(':');
-        } else if (section == "Commands" || section.ends_with(" commands")) && !line.starts_with("   ") {
-            subcommands.extend(line.split_whitespace().next().filter(|name| *name != "help"));
-        }
-        if setting_sections.contains(&section) {
-            has_settings = true;
-        } else {
-            text += &format!("{line}\n");
-        }
-    }
-    text += "```\n";
-    if has_settings {
-        text +=
-            "\nThis command also accepts [settings](settings.md) as flags, such as `--port` and `--dir`.\n";
-    }
-    for name in subcommands {
-        text += &command_help(program, &[command, &[name]].concat(), setting_sections);
-    }
-    text
 }
 
 struct Family {
