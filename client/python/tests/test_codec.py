@@ -8,13 +8,15 @@ import random
 from collections import deque
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 from uuid import UUID, uuid4
 
 import pytest
 from pydantic import BaseModel, Field, SecretStr, TypeAdapter
 from weir_queue._arguments import Arguments, Returns
 from weir_queue._entry import encode_fields
+
+Item = TypeVar("Item")
 
 
 class Patch(BaseModel):
@@ -250,3 +252,27 @@ def test_the_repairs_of_a_large_argument_are_compressed():
     value = [Sent(to="ann")] * 2000
     arrived, document, everything = as_argument(list[Sent], value)
     assert describe(arrived) == describe(value) and len(everything) < 1.2 * len(document)
+
+
+def test_a_model_that_asks_for_the_values_of_enums_does_not_affect_other_places(caplog):
+    class Paint(BaseModel, use_enum_values=True):
+        colors: set[Color] = {Color.ORANGE}
+
+    class Order(BaseModel):
+        paint: Paint
+        label: str | Color
+
+    arrived = as_argument(Order, Order(paint=Paint(), label=Color.ORANGE))[0]
+    assert arrived.label is Color.ORANGE and not caplog.records
+
+
+def test_a_repair_does_not_change_the_items_of_a_generic_named_tuple(caplog):
+    class Since(NamedTuple, Generic[Item]):
+        start: Item
+
+    class Until(NamedTuple, Generic[Item]):
+        end: Item
+
+    value = Until(datetime(2027, 1, 1, tzinfo=UTC))
+    assert as_argument(Since[datetime] | Until[datetime], value)[0] == value
+    assert "changes on its way" in caplog.text

@@ -4,6 +4,7 @@ A *repair* is stored beside the JSON, so readers that do not know it still get t
 a kind and its arguments. A step of a path is the name of a field, or a position among the items of a container.
 """
 
+import copy
 import dataclasses
 import functools
 import json
@@ -27,18 +28,19 @@ class Repairs:
     def __init__(self, adapter: "TypeAdapter[Any]") -> None:
         self.classes = {name_of(each): each for each in classes_in(adapter.core_schema)}
         """A job can name no other class than those in the annotation."""
-        configs = [
-            getattr(each, "model_config", getattr(each, "__pydantic_config__", {})) for each in self.classes.values()
-        ]
-        self.uses_enum_values = any(config.get("use_enum_values") for config in configs)
+        self.uses_enum_values = False
+        """The setting of the model whose fields are being compared."""
 
     def find(self, sent: Any, got: Any, path: Path = ()) -> Iterator[Repair]:
         """Compares a value with its copy from JSON. The kind "changed" marks what cannot be restored."""
         is_lookalike = type(sent) is not type(got) and self._is_lookalike(sent, got)
         is_other_class = is_lookalike or (type(sent) is not type(got) and is_record(got))
         if is_other_class and self.classes.get(name_of(type(sent))) is type(sent):
-            got = adapter_of(self.classes[name_of(type(sent))]).validate_json(stored := dump_record(sent))
-            yield [path, "class", name_of(type(sent)), json.loads(stored)]
+            restored = adapter_of(self.classes[name_of(type(sent))]).validate_json(stored := dump_record(sent))
+            # The class of a generic named tuple lacks the types of its items, which matter more.
+            if not is_lookalike or restored == sent:
+                got = restored
+                yield [path, "class", name_of(type(sent)), json.loads(stored)]
         if type(sent) is not type(got) and (is_lookalike or is_record(sent) or sent != got):
             yield [path, "changed"]
         elif isinstance(sent, set | frozenset):
@@ -55,12 +57,22 @@ class Repairs:
                 yield [path, "changed"]
             if isinstance(sent, BaseModel) and (unset := got.model_fields_set - sent.model_fields_set):
                 yield [path, "unset", *sorted(unset)]
+            inner = self._inside(sent)
             for step, item in items.items():
                 other = others[step]
                 if type(item) not in (str, int, bool) or type(item) is not type(other) or item != other:
-                    yield from self.find(item, other, (*path, step))
+                    yield from inner.find(item, other, (*path, step))
             if isinstance(sent, dict) and any(map(self._differ_in_class, sent, got)):
                 yield [path, "changed"]
+
+    def _inside(self, value: Any) -> "Repairs":
+        """Containers and plain dataclasses follow the setting of the model that holds them."""
+        config = value.model_config if isinstance(value, BaseModel) else getattr(value, "__pydantic_config__", None)
+        if config is None or bool(config.get("use_enum_values")) == self.uses_enum_values:
+            return self
+        inner = copy.copy(self)
+        inner.uses_enum_values = not self.uses_enum_values
+        return inner
 
     def _is_lookalike(self, sent: Any, got: Any) -> bool:
         """Enum members and named tuples of different classes can have the same JSON, and even compare equal."""
