@@ -44,7 +44,12 @@ q.task(globals()[KIND])
 
 @pytest.mark.parametrize(
     ("name", "cause", "method"),
-    [("plain", "timeout", "fork"), ("plain", "cancel", "spawn"), ("plain", "deploy", "fork"), ("waits", "cancel", "fork")],
+    [
+        ("plain", "timeout", "fork"),
+        ("plain", "cancel", "spawn"),
+        ("plain", "deploy", "fork"),
+        ("waits", "cancel", "fork"),
+    ],
 )
 def test_a_cancelled_handler_in_a_child_cleans_up(app, queue, name, cause, method):
     job = queue.submit({}, name=name, timeout="2s" if cause == "timeout" else None)
@@ -169,6 +174,30 @@ def test_an_endless_loop_slows_the_timeouts_of_other_queues_even_if_it_has_none(
     assert "keeps computing" in worker.log
 
 
+@pytest.mark.parametrize("timeout", ["1m", None])
+def test_an_endless_loop_spares_other_jobs_before_it_is_cancelled_or_counts_as_long(app, queue, timeout):
+    source = """
+    from weir_queue import _leases
+
+    # Beside the loop, the queries would take 10 s at this interval.
+    sys.setswitchinterval(0.02)
+    _leases.LONG_SECONDS, is_looping, has_ended = 60, threading.Event(), threading.Event()
+
+    @q.worker(attempts=1, concurrency=2)
+    def handle(job):
+        while job.data == "loop" and not has_ended.is_set():
+            is_looping.set()
+        is_looping.wait()
+        for _ in range(500):
+            if not job.cancelled.is_set():
+                time.sleep(0.0001)
+        has_ended.set()
+    """
+    queue.add_many([NewJob("loop", timeout=timeout), NewJob("queries", timeout="5s")])
+    worker = start(app, source, "--drain")
+    assert worker.summary() == {"done": 2} and "keeps computing" not in worker.log
+
+
 def test_a_long_job_that_releases_the_gil_does_not_slow_timeouts(app, queue):
     source = """
     import hashlib
@@ -219,7 +248,9 @@ class Large:
     pass
 
 
-@pytest.mark.parametrize("kind", ["plain", "async", "hidden async", "middleware", "async middleware", "batch", "outcomes"])
+@pytest.mark.parametrize(
+    "kind", ["plain", "async", "hidden async", "middleware", "async middleware", "batch", "outcomes"]
+)
 def test_a_failed_attempt_is_freed_without_a_collection(app, queue, kind):
     alive = weakref.WeakSet()
 

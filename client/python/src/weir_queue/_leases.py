@@ -50,15 +50,15 @@ class Leases:
         self.held.tick()
         now, attempts = time.monotonic(), self.held.snapshot()
         rivals = self.executor.rivals(any(each.timeout_at < math.inf for each in attempts))
-        lost_seconds = min(now - self.watched_at, TICK_SECONDS_MAX) * rivals / (rivals + 1)
+        elapsed = min(now - self.watched_at, TICK_SECONDS_MAX)
         self.watched_at = now
         for attempt in attempts:
-            if attempt.thread and attempt.timeout == math.inf:
-                attempt.long_at = min(attempt.long_at, now + LONG_SECONDS)
-                if now >= attempt.long_at:
-                    runaways.watch(attempt)
-            if rivals:
-                attempt.timeout_at += lost_seconds
+            if attempt.thread:
+                runaways.watch(attempt)
+                if attempt.timeout == math.inf:
+                    attempt.long_at = min(attempt.long_at, now + LONG_SECONDS)
+            if count := rivals or int(not self.executor.can_kill and runaways.is_slowed(attempt.lead)):
+                attempt.timeout_at += elapsed * count / (count + 1)
             if self.executor.is_held_up(attempt.lead):
                 attempt.timeout_at = max(attempt.timeout_at, now) + TICK_SECONDS
             if now >= attempt.timeout_at and not attempt.result:

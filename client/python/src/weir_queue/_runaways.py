@@ -1,6 +1,7 @@
 """Counts the handlers that keep computing in their threads, and so take the GIL from all other jobs.
 
-Only those are watched that were cancelled, or that have run for long without a timeout.
+A *runaway* was cancelled, or has run for long without a timeout. Until then, an endless loop looks like any *busy*
+handler, which causes no warning, and at most doubles the timeouts of the other jobs.
 Such a thread cannot be stopped, because an exception at an arbitrary point can leave a lock held for good.
 """
 
@@ -13,6 +14,7 @@ from ._attempt import Attempt
 from ._connection import log
 
 SAMPLE_SECONDS = 0.25
+BUSY_SHARE = 0.1
 # A job that does I/O waits this long for each computing thread, after every call. Python's default is 5 ms.
 SWITCH_SECONDS = 0.0002
 PROBES, PROBE_SECONDS = 5, 0.001
@@ -29,8 +31,12 @@ class Runaways:
         """For each watched call, the CPU time of its thread at the last sample."""
         self.sampled_at = 0.0
         self.computing: list[Attempt] = []
+        """The runaways that were computing at the last sample."""
+        self.busy: list[Attempt] = []
         self.is_probe_due = False
         self.contended_until = 0.0
+        self.usual_switch_seconds: float | None = None
+        """Set while the switch interval is shortened."""
         self.has_warned = False
 
     def watch(self, attempt: Attempt) -> None:
@@ -48,25 +54,39 @@ class Runaways:
             with self.lock:
                 self.cpu_seconds.pop(attempt, None)
                 self.computing = [each for each in self.computing if each is not attempt]
+                self.busy = [each for each in self.busy if each is not attempt]
+
+    def is_slowed(self, attempt: Attempt) -> bool:
+        """Whether another handler is busy, and keeps threads waiting for the GIL."""
+        return time.monotonic() < self.contended_until and any(each is not attempt for each in self.busy)
 
     def count(self, has_timeouts: bool) -> int:
         """A handler that was not cancelled may be healthy, so it counts only if it delays a job that could time out."""
-        if not self.cpu_seconds:
+        if not self.cpu_seconds and self.usual_switch_seconds is None:
             return 0
         with self.lock:
             if (elapsed := time.monotonic() - self.sampled_at) >= SAMPLE_SECONDS:
                 self._sample(elapsed)
             computing = self.computing
-        rivals = [each for each in computing if each.result or (has_timeouts and self._is_contended())]
+        is_contended = has_timeouts and bool(computing or self.busy) and self._is_contended()
+        rivals = [each for each in computing if each.result or is_contended]
         with self.lock:
             if is_first := bool(rivals) and not self.has_warned:
                 self.has_warned = True
+            self._switch_often(self.has_warned or time.monotonic() < self.contended_until)
         if is_first:
-            sys.setswitchinterval(min(sys.getswitchinterval(), SWITCH_SECONDS))
             kind = "a cancelled handler" if rivals[0].result else "a handler without a timeout"
             message = "%s: %s keeps computing, and slows all jobs down; set processes and a timeout: %r"
             log.warning(message, rivals[0].job._stream.name, kind, rivals[0].job)
         return len(rivals)
+
+    def _switch_often(self, is_needed: bool) -> None:
+        if is_needed and self.usual_switch_seconds is None:
+            self.usual_switch_seconds = sys.getswitchinterval()
+            sys.setswitchinterval(min(self.usual_switch_seconds, SWITCH_SECONDS))
+        elif not is_needed and self.usual_switch_seconds is not None:
+            sys.setswitchinterval(self.usual_switch_seconds)
+            self.usual_switch_seconds = None
 
     def _is_contended(self) -> bool:
         """CPU time does not show this, because code in C may release the GIL while it computes."""
@@ -82,11 +102,12 @@ class Runaways:
         self.is_probe_due = True
         before = self.cpu_seconds
         self.cpu_seconds = {each: cpu_seconds(thread) for each in before if (thread := each.thread) is not None}
-        # The threads share at most one core, and a busy machine may give them much less.
-        self.computing = [
-            each for each, now in self.cpu_seconds.items() if now - before[each] > elapsed / (10 * len(before))
-        ]
         self.sampled_at += elapsed
+        shares = {each: (seconds - before[each]) / elapsed for each, seconds in self.cpu_seconds.items()}
+        suspects = [each for each in shares if each.result or each.long_at <= self.sampled_at]
+        # The threads share at most one core, and a busy machine may give them much less.
+        self.computing = [each for each in suspects if shares[each] > BUSY_SHARE / len(suspects)]
+        self.busy = [each for each, share in shares.items() if share > BUSY_SHARE]
 
 
 def wake_delay() -> float:
