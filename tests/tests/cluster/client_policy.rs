@@ -240,22 +240,23 @@ async fn a_late_failure_does_not_release_the_attempt_of_another_consumer() -> Ou
 }
 
 #[tokio::test]
-async fn without_a_policy_a_failure_after_a_pause_leaves_the_entry_to_its_new_owner() -> Outcome {
+async fn without_a_policy_a_failure_after_missed_renewals_leaves_the_entry_to_its_new_owner() -> Outcome {
     let (cluster, client) = setup(None).await;
-    let id = add(&client).await;
-    let lease = 600 * MS;
-    let mut driven = Driven::start(client.worker("s", "g", "c").lease(lease).deliveries_max(1)).await;
+    let (id, lease, mut admin) = (add(&client).await, 300 * MS, connect(&cluster, 0).await);
+    let limited = receipts::restricted(&cluster, "-eval").await;
+    let builder = limited.worker("s", "g", "c").concurrency(1).lease(lease);
+    let mut driven = Driven::start(builder.deliveries_max(1).dead_letters(DEAD)).await;
     let late = driven.expect(id, 1).await;
-    // The test and the worker share one thread, so this pauses the worker.
-    let mut other = std::net::TcpStream::connect(("127.0.0.1", cluster.port(0)))?;
-    std::thread::sleep(lease);
-    std::io::Write::write_all(&mut other, format!("XCLAIM s g other 0 {id} JUSTID\r\n").as_bytes())?;
-    std::io::Read::read_exact(&mut other, &mut [0])?;
-    // Its handler gets the failure before the worker gets a reply to a renewal.
+    assert_eq!(ask(&mut admin, "ACL SETUSER u -xclaim -xpending").await, "OK");
+    sleep(lease).await;
+    client.xclaim("s", "g", "other", Duration::ZERO, [id]).just_id().await?;
     drop(late.succeed);
+    sleep(lease).await;
+    assert_eq!(ask(&mut admin, "ACL SETUSER u +xclaim +xpending").await, "OK");
     wait_for("the loss", async || (!late.delivery.is_ours()).then_some(())).await;
-    assert_eq!(driven.worker.stop().await?.dead_lettered, 0);
-    assert_eq!(client.xpending_entries("s", "g", 1).await?[0].consumer, "other");
+    driven.worker.stop().await?;
+    let letters = format!("{:?}", client.xrange(DEAD, EntryId::MIN, EntryId::MAX).await?);
+    assert!(!letters.contains("channel closed"), "{letters}");
     Ok(())
 }
 

@@ -191,7 +191,7 @@ async fn a_run_waits_for_room_without_repeating_its_handlers() -> Outcome {
 
 #[tokio::test]
 async fn a_refused_fan_out_returns_its_run_so_that_other_keys_can_make_room() -> Outcome {
-    let (cluster, client) = setup(Some(attempts(1).key_field("key"))).await;
+    let (cluster, client) = setup(Some(attempts(2).key_field("key"))).await;
     let queue = client.queue("s");
     let job = |n: u64, key| NewJob::new(&n).key(key).group("g");
     let jobs = queue.submit_many([job(0, "a"), job(1, "a")]).await?;
@@ -205,7 +205,7 @@ async fn a_refused_fan_out_returns_its_run_so_that_other_keys_can_make_room() ->
     batch.finish(&client, &[]);
     let _other_key = batches.expect(&[2], 1).await;
     wait_until("the return", async || super::records::state(&jobs[0]).await == JobState::Retrying).await;
-    assert_eq!(client.xlen(super::DEAD).await?, 0);
+    assert_eq!(jobs[0].status().await?.map(|status| status.attempt), Some(0));
     Ok(())
 }
 
