@@ -205,6 +205,40 @@ async fn the_scripts_of_a_connection_keep_their_order_across_the_slots_of_a_shar
 }
 
 #[tokio::test]
+async fn scripts_that_serve_blocked_clients_do_not_starve_a_pipeline_across_slots() {
+    let cluster = start(1, "--shards 1").await;
+    let repeat = async |request: String| {
+        let mut connection = connect(&cluster, 0).await;
+        loop {
+            connection.call(&words(&request), PATIENCE).await.expect("a reply");
+        }
+    };
+    let others = (0..24).flat_map(|list| {
+        let pop = format!("BLPOP {{p{list}}} 0");
+        [format!("EVAL redis.call('RPUSH',KEYS[1],1) 1 {{p{list}}}"), pop.clone(), pop.clone(), pop]
+            .map(repeat)
+    });
+    let pipelines = async {
+        let mut connection = connect(&cluster, 0).await;
+        ask_until(&mut connection, "INFO commandstats", |info| info.contains("cmdstat_eval:")).await;
+        let mut pipeline = Vec::new();
+        for key in ["a", "b"] {
+            encode_command(["EVAL", INCR, "1", key], &mut pipeline);
+        }
+        for count in 1..=100 {
+            connection.send_raw(&pipeline).await.expect("sent");
+            for _ in 0..2 {
+                assert_eq!(receive(&mut connection).await, count.to_string());
+            }
+        }
+    };
+    tokio::select! {
+        _ = futures_util::future::join_all(others) => unreachable!("they never end"),
+        finished = timeout(PATIENCE, pipelines) => finished.expect("the pipelines finish"),
+    }
+}
+
+#[tokio::test]
 async fn a_blocked_client_is_served_between_scripts_that_alternate_between_slots() {
     const PUSH: &str = "redis.call('RPUSH', KEYS[2], 'job')";
     const EXPECT_NONE: &str = "assert(redis.call('LLEN', KEYS[2]) == 0)";

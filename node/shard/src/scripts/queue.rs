@@ -25,6 +25,8 @@ pub(crate) struct ScriptQueue {
     long: Arc<LongScripts>,
     requests: mpsc::UnboundedReceiver<ScriptRequest>,
     ready: VecDeque<ScriptRequest>,
+    /// See [`ScriptQueue::let_others_pass`].
+    next_round_max: Option<usize>,
     busy: BTreeMap<Reach, Busy>,
     /// A script that may touch any key of the shard, followed by all later requests. They wait until no keys
     /// are busy.
@@ -80,8 +82,18 @@ impl ScriptQueue {
         requests: mpsc::UnboundedReceiver<ScriptRequest>,
     ) -> ScriptQueue {
         let (ended, endings) = mpsc::unbounded_channel();
-        let (ready, busy, shard_wide) = Default::default();
-        ScriptQueue { trials, long: Arc::new(long), requests, ready, busy, shard_wide, ended, endings }
+        let (ready, next_round_max, busy, shard_wide) = Default::default();
+        ScriptQueue {
+            trials,
+            long: Arc::new(long),
+            requests,
+            ready,
+            next_round_max,
+            busy,
+            shard_wide,
+            ended,
+            endings,
+        }
     }
 
     pub(crate) fn ready(&self) -> usize {
@@ -109,6 +121,7 @@ impl ScriptQueue {
 
     /// Takes the next round: up to `most` of the first ready requests whose ticket is below `horizon`.
     pub(crate) fn take_round(&mut self, horizon: u64, most: usize) -> Round {
+        let most = most.min(self.next_round_max.take().unwrap_or(ROUND_MAX));
         let count = self
             .ready
             .iter()
@@ -123,13 +136,22 @@ impl ScriptQueue {
         requests.into_iter().rev().for_each(|request| self.ready.push_front(request));
     }
 
-    /// Moves the ready scripts of these connections behind the others, for which they could end many rounds early.
-    pub(crate) fn let_others_pass(&mut self, connections: &BTreeSet<ConnectionId>) {
-        if !connections.is_empty() {
-            let is_theirs =
-                |request: &ScriptRequest| request.connection.is_some_and(|id| connections.contains(&id));
-            self.ready.make_contiguous().sort_by_key(is_theirs);
+    /// After a round has ended early, keeps its `chained` connections from ending many more for the others. Those that it has
+    /// `served` move to the back, and the requests ahead of all chained ones get the next round to themselves.
+    pub(crate) fn let_others_pass(
+        &mut self,
+        chained: &BTreeSet<ConnectionId>,
+        served: &BTreeSet<ConnectionId>,
+    ) {
+        if chained.is_empty() {
+            return;
         }
+        let is_in = |set: &BTreeSet<_>, request: &ScriptRequest| {
+            request.connection.is_some_and(|id| set.contains(&id))
+        };
+        self.ready.make_contiguous().sort_by_key(|request| is_in(served, request));
+        self.next_round_max =
+            self.ready.iter().position(|request| is_in(chained, request)).filter(|ahead| *ahead > 0);
     }
 
     /// Runs the first of `requests` outside the batcher once `earlier` has ended. The others wait for it.

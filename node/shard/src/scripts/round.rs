@@ -18,7 +18,7 @@ use crate::scripts::settlement::{Outcome, Placed, Settlement};
 use crate::scripts::speculation::{Group, Trials};
 use crate::state::holds::Held;
 use crate::state::lineage::Predictions;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use weir_env::time::{Duration, Instant, timeout};
@@ -100,7 +100,7 @@ impl ScriptRounds {
             let is_light = bytes + placing.draft.bytes() <= REPLAY_INLINE_BYTES_MAX;
             let (chained, mut disturbed) = (round.chained.clone(), false);
             // Whether apply will not reach the state on which the next group ran.
-            let mut is_broken = false;
+            let (mut is_broken, mut served) = (false, BTreeSet::new());
             for mut group in self.run(round, replay, placing.draft.stamp.now_ms, is_light).await {
                 self.cost.record(group.len(), group.steps);
                 all_placed &= !group.has_outgrown;
@@ -136,6 +136,7 @@ impl ScriptRounds {
                 }
                 // Serving a blocked client changes the versions that all later writes get, in any slot.
                 is_broken |= disturbed || placing.draft.next_position() > position + 1;
+                served.extend(group.connections().filter(|id| chained.contains(id)));
                 requeue(&mut group, &mut alone, &mut later);
                 match outcome {
                     Some(outcome) => placed.logged.push((group, outcome)),
@@ -146,7 +147,7 @@ impl ScriptRounds {
             let has_ended_early = !later.is_empty();
             self.queue.put_back(later);
             if has_ended_early {
-                self.queue.let_others_pass(&chained);
+                self.queue.let_others_pass(&chained, &served);
             }
         }
         if !placed.read_only.is_empty() {

@@ -5,7 +5,7 @@ use crate::batch::growth::unapplied_bytes_max;
 use crate::planted;
 use crate::read::follower::may_be_lag;
 use crate::request::tag::{Mark, SCRIPT_REPLY_BYTES_MAX};
-use crate::request::{Answer, Pipelined, ScriptRequest};
+use crate::request::{Answer, ConnectionId, Pipelined, ScriptRequest};
 use crate::scripts::grouping::Round;
 use crate::state::Core;
 use std::collections::VecDeque;
@@ -377,6 +377,11 @@ impl Group {
             Reply::Array(replies) => replies.iter().any(may_be_lag),
             reply => may_be_lag(reply),
         })
+    }
+
+    /// The connections whose scripts have run.
+    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnectionId> + '_ {
+        self.ran.iter().filter_map(|(request, _)| request.connection)
     }
 
     /// Like [`Group::discard`], where another group is the cause, so that it does not count against these requests.
