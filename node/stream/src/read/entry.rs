@@ -38,7 +38,7 @@ impl Machine {
         ];
         fields.extend(group.attempt_start_ms(id).map(|ms| ("started", int(ms))));
         let record = stream.records().and_then(|records| records.of_entry(name, id));
-        let record = record.or_else(|| stream.orphan_at(id, self.rules).filter(|_| row.is_none()));
+        let record = record.or_else(|| stream.orphan_at(name, id, self.rules).filter(|_| row.is_none()));
         fields.extend(record.map(|(_, record)| ("job", bulk(record.part(Part::Id)))));
         Ok(map(fields))
     }

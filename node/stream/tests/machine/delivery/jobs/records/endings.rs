@@ -214,3 +214,16 @@ fn a_job_of_the_missing_default_group_follows_the_group_that_takes_it() {
     let with_default = exec(vec![retain(true), xgroup_create("s", "workers", "0")]);
     assert_eq!(run(Shard::with_details(), "workers", with_default), "workers waiting 0");
 }
+
+#[test]
+fn of_several_groups_with_leases_only_the_first_by_name_adopts_jobs() {
+    let mut shard = Shard::with_details();
+    shard.run(retain_unacked(key("s"), true));
+    shard.run(exec(vec![xgroup_create("s", "f-without-lease", "0"), xgroup_create("s", "h", "0")]));
+    shard.run(set_options("h", ack_wait(LEASE_MS), Default::default(), Default::default()));
+    shard.add_jobs([Xsubmit { group: key("workers"), ..job("a") }]);
+    assert_eq!(shard.jobs(xtake("h", "a", 1, None)).len(), 1);
+    assert_eq!(shard.job_fields("a", "group state"), "workers waiting");
+    let [_] = shard.receipts("a");
+    assert_eq!(shard.job_fields("a", "group state"), "g running");
+}

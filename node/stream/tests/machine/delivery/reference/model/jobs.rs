@@ -418,7 +418,7 @@ impl Model {
             receipts = ids.into_iter().map(|id| group.jobs.issue(id, consumer, now)).collect();
             group.jobs.tokens.extend(token.map(|token| (consumer, (token, receipts.clone()))));
             for (id, _) in &receipts {
-                if let Some(job) = self.orphan_at(*id) {
+                if let Some(job) = self.orphan_at(name, *id) {
                     self.records.edit(job).group = name;
                 }
             }
@@ -586,7 +586,7 @@ impl Model {
         let taken =
             group.jobs.live.keys().find(|receipt| receipt.0 == id).map_or(row.at, |receipt| receipt.1 / 1024);
         let started = row.owner.map(|_| format!(" started={}", taken.min(row.at))).unwrap_or_default();
-        let orphan = self.orphan_at(id).filter(|_| !group.pending.contains_key(&id));
+        let orphan = self.orphan_at(name, id).filter(|_| !group.pending.contains_key(&id));
         let job =
             self.records.of_entry(name, id).or(orphan).map(|job| format!(" job={job}")).unwrap_or_default();
         format!(

@@ -220,8 +220,9 @@ impl Model {
         "1".into()
     }
 
-    /// The job of an entry, if it would pass to the group that takes it. No step creates the default group.
-    pub(super) fn orphan_at(&self, entry: Id) -> Option<u64> {
+    /// The job of an entry, if it would pass to the group `name` on taking it. No step creates the default group.
+    pub(super) fn orphan_at(&self, name: Name, entry: Id) -> Option<u64> {
+        self.groups.iter().find(|(_, group)| group.lease().is_some()).filter(|(heir, _)| **heir == name)?;
         self.records.unfinished("workers", entry).filter(|_| self.is_level10 && self.retain_unacked)
     }
 
