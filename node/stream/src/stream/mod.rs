@@ -22,11 +22,11 @@ pub(crate) use pending::{
     Attempt, Cause, DELIVERIES_MAX, Holder, NOBODY, PendingDebris, PendingRow, Place, Schedule, one_more,
 };
 pub(crate) use queue::{
-    BatchOptions, Claim, DeferredLanes, Detail, Ending, EntryEvent, Fields, Flow, FlowDebris, FlowPosition,
-    IdRange, JobRecord, JobState, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass,
-    Payloads, Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, SuspectRoom, TimerDebris,
-    Timers, Verdict, Work, flow_changes, ids_after, job_changes, merged_notes, record_changes,
-    released_without_entries, shortened,
+    Backlog, BatchOptions, Claim, DeferredLanes, Detail, Ending, EntryEvent, Fields, Flow, FlowDebris,
+    FlowPosition, IdRange, JobRecord, JobState, Jobs, Journal, KEY_BYTES, KeyOfEntry, KeyOrder, KeyReport,
+    Ledger, NO_IDS, Part, Pass, Payloads, Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition,
+    Scans, SuspectRoom, TimerDebris, Timers, Verdict, Work, flow_changes, ids_after, job_changes,
+    merged_notes, record_changes, released_without_entries, shortened,
 };
 pub(crate) use retention::Retention;
 

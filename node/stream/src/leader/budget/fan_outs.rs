@@ -7,7 +7,7 @@
 use super::{Budget, JOB_BYTES, PROMISED_FREELY_DIVISOR, stream_at};
 use crate::command::{Command, Key, Xsettle, Xsubmit};
 use crate::machine::Machine;
-use crate::stream::{Records, Stream};
+use crate::stream::{Backlog, Flow, KeyOfEntry, Records, Stream};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use weir_types::{Database, EntryId};
@@ -21,7 +21,7 @@ const HELD_PER_BYTE_LEFT_FOR_NEWEST: u64 = 64;
 const RECORD_BYTES: u64 = 200;
 /// The records of the newest jobs take about this fraction of `maxmemory`.
 const NEWEST_DIVISOR: u64 = 64;
-/// Once the jobs in a stream take this fraction of `maxmemory`, only one long ordering key at a time adds more.
+/// Once the jobs in a stream take this fraction of `maxmemory`, only one ordering key at a time adds more.
 const ALL_KEYS_DIVISOR: u64 = 2;
 /// A key is *long* if its waiting jobs take this fraction.
 const LONG_KEY_DIVISOR: u64 = 64;
@@ -118,23 +118,27 @@ impl Budget {
         }
         let keyed = guard.and_then(|guard| {
             let group = stream.groups.get(&guard.group)?;
-            Some((group, group.index()?, group.index()?.ordered_backlog(entry)?))
+            Some((group, group.index()?, group.index()?.backlog_of(entry)?))
         });
-        let Some((group, flow, backlog)) = keyed else { return Rank::Older };
-        let mut newest = records.queued_before(EntryId::MAX).take(self.newest_jobs() as usize);
-        let newest = newest.find(|id| group.pending().get(*id).is_none());
+        let Some((group, flow, own)) = keyed else { return Rank::Older };
+        if !has_progress_within(records, STALLED_WITH_ENDED_AFTER_MS, machine) {
+            return Rank::HasTurn;
+        }
+        let newest = records.queued_before(EntryId::MAX).take(self.newest_jobs() as usize);
+        let waiting = newest.filter(|id| group.pending().get(*id).is_none());
+        let Some((newest, holder)) = find_turn(flow, own, waiting) else { return Rank::Older };
         // The next key to commit takes over a turn that is not being used. With this much room, no key waits for memory.
-        let is_unused = |newest: EntryId| {
-            flow.has_paused_key(newest)
-                || newest.ms.saturating_add(STALLED_WITH_ENDED_AFTER_MS) < machine.last_stamp_ms()
-                    && self.room(machine) > Some(self.memory.bytes_max / AMPLE_ROOM_DIVISOR)
-        };
-        if newest.is_some_and(|id| flow.holds_back(entry, id) || is_unused(id))
-            || !has_progress_within(records, STALLED_WITH_ENDED_AFTER_MS, machine)
+        let is_idle = newest.ms.saturating_add(STALLED_WITH_ENDED_AFTER_MS) < machine.last_stamp_ms()
+            && self.room(machine) > Some(self.memory.bytes_max / AMPLE_ROOM_DIVISOR);
+        if is_idle || holder.is_some_and(|holder| holder.first == own.first || holder.is_paused) {
+            return Rank::HasTurn;
+        }
+        // A short key does not wait only because the one that has the turn is large.
+        let is_long = own.waiting * RECORD_BYTES > self.memory.bytes_max / LONG_KEY_DIVISOR;
+        let ignored_bytes = holder.filter(|_| !is_long).map_or(0, |holder| holder.waiting * RECORD_BYTES);
+        if own.waiting > 0 && self.exceeds_share_of_keys(records.queued_bytes().saturating_sub(ignored_bytes))
         {
-            Rank::AheadOfNewest
-        } else if backlog * RECORD_BYTES > self.memory.bytes_max / LONG_KEY_DIVISOR {
-            Rank::InLongKey
+            Rank::AwaitsTurn
         } else {
             Rank::Older
         }
@@ -148,9 +152,7 @@ impl Budget {
         unapplied_bytes: u64,
         machine: &Machine,
     ) -> bool {
-        if fan_out.rank == Rank::InLongKey
-            && self.exceeds_share_of_keys(stream.records().map_or(0, Records::queued_bytes))
-        {
+        if fan_out.rank == Rank::AwaitsTurn {
             return true;
         }
         let (weight, room) = (self.promised_weight(stream, machine), self.room(machine));
@@ -163,7 +165,7 @@ impl Budget {
         // The newest ended records are kept even on a full node.
         let removable = ended.saturating_sub(self.ended_share());
         if self.is_to_blame(weight) {
-            if matches!(fan_out.rank, Rank::Newest | Rank::AheadOfNewest)
+            if matches!(fan_out.rank, Rank::Newest | Rank::HasTurn)
                 && left > fan_out.bytes + weight / HELD_PER_BYTE_LEFT_FOR_NEWEST
             {
                 return false;
@@ -183,6 +185,26 @@ impl Budget {
     }
 }
 
+/// The newest of the `waiting` jobs whose key competes with `own` for the turn, and that key. Without one, it is the newest
+/// job whose key is unknown.
+///
+/// A key competes while its oldest job precedes the newest of `own`. One that only serves steady traffic soon has none.
+fn find_turn(
+    flow: &Flow,
+    own: Backlog,
+    waiting: impl Iterator<Item = EntryId>,
+) -> Option<(EntryId, Option<Backlog>)> {
+    let (key_of, mut unknown) = (flow.keys_of_entries(), None);
+    for entry in waiting {
+        match key_of(entry) {
+            KeyOfEntry::Ordered(key) if key.first <= own.last => return Some((entry, Some(key))),
+            KeyOfEntry::Ordered(_) | KeyOfEntry::Irrelevant => {}
+            KeyOfEntry::Unknown => unknown = unknown.or(Some((entry, None))),
+        }
+    }
+    unknown
+}
+
 fn has_progress_within(records: &Records, time_ms: u64, machine: &Machine) -> bool {
     records.last_progress_ms().is_some_and(|at_ms| machine.last_stamp_ms() < at_ms.saturating_add(time_ms))
 }
@@ -199,9 +221,9 @@ struct FanOut {
 enum Rank {
     /// Few are newer.
     Newest,
-    /// The newest waiting one waits for it in their ordering key. Only one key at a time thus gets the last of the memory.
-    AheadOfNewest,
-    /// It is older, and many jobs wait behind it in another ordering key.
-    InLongKey,
+    /// Its ordering key has the turn. Only one key at a time thus gets the last of the memory.
+    HasTurn,
+    /// Jobs wait behind it, and the remaining memory is kept for another key.
+    AwaitsTurn,
     Older,
 }

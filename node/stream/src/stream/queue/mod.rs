@@ -28,8 +28,8 @@ pub use records::RecordStats;
 
 pub(crate) use dangling::released_without_entries;
 pub(crate) use flow::{
-    BatchOptions, DeferredLanes, Fields, Flow, FlowDebris, FlowPosition, KEY_BYTES, KeyOrder, KeyReport,
-    ROW_BYTES, Reader, flow_changes, shortened,
+    Backlog, BatchOptions, DeferredLanes, Fields, Flow, FlowDebris, FlowPosition, KEY_BYTES, KeyOfEntry,
+    KeyOrder, KeyReport, ROW_BYTES, Reader, flow_changes, shortened,
 };
 pub(super) use index::GroupFacts;
 pub(crate) use jobs::{Jobs, Payloads, RowPosition, Verdict, job_changes};

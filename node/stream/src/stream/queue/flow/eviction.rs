@@ -79,26 +79,9 @@ impl Flow {
         own.map(|(_, mark)| mark.count.min(self.deferred())).sum()
     }
 
-    /// How many entries are known to wait in the entry's ordering key, if its jobs run one at a time.
-    pub(crate) fn ordered_backlog(&self, entry: EntryId) -> Option<u64> {
-        let gate = self.gate(self.tag_of(entry)?.key).filter(|gate| gate.is_ordered())?;
-        Some(gate.counts.of(Stage::Queued) + self.deferred_of(gate.key.name.get()))
-    }
-
-    /// Whether the entry is known to have an ordering key that is paused or blocked by a dead letter.
-    pub(crate) fn has_paused_key(&self, entry: EntryId) -> bool {
-        self.tag_of(entry).and_then(|tag| self.gate(tag.key)).is_some_and(|gate| gate.is_paused())
-    }
-
-    /// Whether `later` is known to wait for `entry`, because both have the same ordered key. If it is deferred, that is known
-    /// only of the last entry of the lane.
-    pub(crate) fn holds_back(&self, entry: EntryId, later: EntryId) -> bool {
-        let gate = self.tag_of(entry).and_then(|tag| self.gate(tag.key)).filter(|gate| gate.is_ordered());
-        gate.is_some_and(|gate| {
-            let bookmark = self.deferred.bookmarks.get(&lane_name(1, gate.key.name.get(), Level::DEFAULT));
-            self.tag_of(later).is_some_and(|tag| tag.key == gate.number)
-                || bookmark.is_some_and(|mark| mark.last == later)
-        })
+    /// The last deferred entry of the ordered key `name`.
+    pub(super) fn last_deferred_of(&self, name: Option<&[u8]>) -> Option<EntryId> {
+        self.deferred.bookmarks.get(&lane_name(1, name, Level::DEFAULT)).map(|mark| mark.last)
     }
 
     fn lane_for(&self, placed: &Placement<impl AsRef<[u8]>>) -> LaneName {

@@ -25,6 +25,7 @@
 //! | `level7`, `downgrade` | the frozen rules of format level 7, and records for a reader at that level |
 
 mod admission;
+mod backlogs;
 mod batch;
 mod bulk;
 mod deferred;
@@ -52,6 +53,7 @@ mod turns;
 mod validate;
 
 pub(crate) use admission::{KEY_BYTES, ROW_BYTES};
+pub(crate) use backlogs::{Backlog, KeyOfEntry};
 pub(crate) use bulk::FlowDebris;
 pub(crate) use eviction::DeferredLanes;
 pub(crate) use group::BatchOptions;

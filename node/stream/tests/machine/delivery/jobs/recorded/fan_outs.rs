@@ -181,12 +181,51 @@ fn keys_with_several_fan_outs_each_drain_one_after_another() {
 }
 
 #[test]
+fn a_short_key_waits_if_many_others_hold_half_of_the_memory_but_not_if_one_does() {
+    for (other_keys, waits) in [(100, true), (1, false)] {
+        let mut node = Node::new(keyed(1, None), 1, 1, &[]);
+        node.lead();
+        let [receipt] = node.shard.receipts("worker");
+        let job =
+            |id: &str, key: u64| xsubmit(Xsubmit { fields: words(&format!("k {key}")), ..submitting(id) });
+        for n in 0..1000 {
+            node.apply(&job(&format!("job-{n}"), if n == 200 { 0 } else { 1 + n % other_keys }));
+            node.lead();
+        }
+        let commit = exec(vec![job("a", 0), job("b", 0), guard(SettleAction::Done, &[receipt])]);
+        assert!(BUDGET.may_refuse_fan_outs(&node.shard.machine));
+        assert_eq!(BUDGET.exceeded_share(&commit, &node.shard.machine, 0).is_some(), waits, "{other_keys}");
+    }
+}
+
+#[test]
+fn a_key_with_steady_traffic_does_not_keep_the_turn() {
+    let mut node = Node::new(keyed(1, None), 160, 4, &[8]);
+    let add = |node: &mut Node, number: u64| {
+        let fields = words("depth 1 k busy");
+        node.apply(&xsubmit(Xsubmit { fields, ..submitting(&format!("busy-{number}")) }));
+    };
+    (0..2).for_each(|number| add(&mut node, number));
+    let is_drained = (2..5000).any(|number| {
+        add(&mut node, number);
+        node.lead();
+        node.expedite();
+        node.work();
+        node.shard.wait_ms(1000);
+        node.finished() - node.commits.get("k busy").map_or(0, Vec::len) == 160 * 9
+    });
+    assert!(is_drained && node.refusals > 0, "{:?}", Vec::from_iter(node.commits.values().map(Vec::len)));
+}
+
+#[test]
 fn a_stuck_key_with_half_of_the_memory_holds_back_a_long_key_briefly_and_a_short_one_never() {
     for (backlog, waits) in [(0, false), (30, true)] {
-        let mut node = Node::new(keyed(1, None), 1 + backlog, 1, &[]);
+        let mut node = Node::new(keyed(1, None), 1, 1, &[]);
         let [receipt] = node.shard.receipts("worker");
         let job = |id: &str, key| xsubmit(Xsubmit { fields: words(&format!("k {key}")), ..submitting(id) });
-        (0..650).for_each(|n| node.apply(&job(&format!("stuck-job-{n}"), "stuck")));
+        (0..750).for_each(|n| node.apply(&job(&format!("stuck-job-{n}"), "stuck")));
+        (0..backlog).for_each(|n| node.apply(&job(&format!("waiting-{n}"), "0")));
+        node.apply(&job("last-stuck-job", "stuck"));
         assert!(BUDGET.may_refuse_fan_outs(&node.shard.machine));
         let commit = exec(vec![job("a", "0"), job("b", "0"), guard(SettleAction::Done, &[receipt])]);
         assert_eq!(BUDGET.exceeded_share(&commit, &node.shard.machine, 0).is_some(), waits);
