@@ -48,6 +48,11 @@ fmt:
 reference:
     WEIR_WRITE_PAGES=1 cargo test --workspace --tests -- reference:: the_page_of_commands
 
+# Build the manual into target/book, and check its links
+[group("develop")]
+book:
+    ops/book/build
+
 # Run a cluster of three local processes until Ctrl-C
 [private, group("develop")]
 cluster *args: build
