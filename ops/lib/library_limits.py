@@ -12,7 +12,7 @@ def known_limit(result: Result) -> str:
     match result.library, result.scenario, result.phase:
         case ("lettuce", "scan", "down") | ("spring", "cache-clear", "down") if result.server == "redis":
             return "a command for all primaries also goes to the failed one"
-        # Lettuce reloads the topology at most every 5 s. See "Replica ports" in docs/clients.md.
+        # Lettuce reloads the topology at most every 5 s. See "Replica ports" in docs/replica-reads.md.
         case ("lettuce", "scan", "returned") | ("spring", "cache-clear", "returned") if (
             result.server != "redis" and ("number of keys" in result.failure or "after clear" in result.failure)
         ):
