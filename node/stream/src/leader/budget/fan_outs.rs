@@ -101,11 +101,14 @@ impl Budget {
             let Some(stream) = stream_at(machine, *database, key) else { return false };
             // The job of another stream is older than all jobs of this one.
             let own = guard.filter(|(other, guard)| other == database && guard.key == *key);
-            let fan_out = FanOut {
-                bytes: fan_outs.jobs * RECORD_BYTES,
-                rank: self.rank(stream, own.map(|(_, guard)| guard), machine),
+            let refuses = |rank| {
+                let fan_out = FanOut { bytes: fan_outs.jobs * RECORD_BYTES, rank };
+                self.refuses_fan_out(stream, fan_out, unapplied_bytes, machine)
             };
-            self.refuses_fan_out(stream, fan_out, unapplied_bytes, machine)
+            // The rank takes a search, so it is left out if none would be refused.
+            let has_turns = self.exceeds_share_of_keys(stream.records().map_or(0, Records::queued_bytes));
+            (has_turns || refuses(Rank::Older))
+                && refuses(self.rank(stream, own.map(|(_, guard)| guard), machine))
         })
     }
 
@@ -128,7 +131,9 @@ impl Budget {
         let waiting = newest.filter(|id| group.pending().get(*id).is_none());
         let Some((newest, holder)) = find_turn(flow, own, waiting) else { return Rank::Older };
         // The next key to commit takes over a turn that is not being used. With this much room, no key waits for memory.
-        let is_idle = newest.ms.saturating_add(STALLED_WITH_ENDED_AFTER_MS) < machine.last_stamp_ms()
+        let is_old = |ms: u64| ms.saturating_add(STALLED_WITH_ENDED_AFTER_MS) < machine.last_stamp_ms();
+        let is_stuck = |key: Backlog| key.is_delayed || group.attempt_start_ms(key.first).is_some_and(is_old);
+        let is_idle = (is_old(newest.ms) || holder.is_some_and(is_stuck))
             && self.room(machine) > Some(self.memory.bytes_max / AMPLE_ROOM_DIVISOR);
         if is_idle || holder.is_some_and(|holder| holder.first == own.first || holder.is_paused) {
             return Rank::HasTurn;

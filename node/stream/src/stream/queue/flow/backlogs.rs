@@ -4,6 +4,7 @@ use super::Flow;
 use super::gate::Gate;
 use super::tag::{STAGES, Stage, Tag};
 use alloc::collections::BTreeMap;
+use core::cell::LazyCell;
 use weir_types::EntryId;
 
 /// The unfinished entries of an ordering key whose jobs run one at a time.
@@ -17,6 +18,8 @@ pub(crate) struct Backlog {
     pub(crate) waiting: u64,
     /// Whether the key is paused, or blocked by a dead letter.
     pub(crate) is_paused: bool,
+    /// Whether a job waits out the delay of its retry.
+    pub(crate) is_delayed: bool,
 }
 
 /// What the index knows about the key of an entry.
@@ -35,9 +38,10 @@ impl Flow {
 
     /// Returns a function that looks up the key of an entry. Of a deferred entry, that is known only if it ends its lane.
     pub(crate) fn keys_of_entries(&self) -> impl Fn(EntryId) -> KeyOfEntry + '_ {
-        let ends = BTreeMap::from_iter(self.deferred.bookmarks.iter().map(|(lane, mark)| (mark.last, lane)));
+        let bookmarks = self.deferred.bookmarks.iter();
+        let ends = LazyCell::new(|| BTreeMap::from_iter(bookmarks.map(|(lane, mark)| (mark.last, lane))));
         move |entry| {
-            let deferred_key = || self.find_key(ends.get(&entry)?.key.as_deref());
+            let deferred_key = || self.find_key((*ends).get(&entry)?.key.as_deref());
             let number = self.tag_of(entry).map(|tag| tag.key).or_else(deferred_key);
             match number.and_then(|number| self.gate(number)) {
                 Some(gate) => self.backlog(&gate).map_or(KeyOfEntry::Irrelevant, KeyOfEntry::Ordered),
@@ -61,6 +65,7 @@ impl Flow {
             last: lasts.chain(self.last_deferred_of(name)).fold(first, EntryId::max),
             waiting: gate.counts.of(Stage::Queued) + self.deferred_of(name),
             is_paused: gate.is_paused(),
+            is_delayed: gate.counts.of(Stage::Released) > 0,
         })
     }
 }

@@ -199,6 +199,30 @@ fn a_short_key_waits_if_many_others_hold_half_of_the_memory_but_not_if_one_does(
 }
 
 #[test]
+fn a_key_whose_first_job_fails_or_hangs_does_not_keep_the_turn() {
+    for fails in [true, false] {
+        let mut node = Node::new(keyed(1, None), 2, 2, &[]);
+        node.lead();
+        let [own, other] = node.shard.receipts("worker");
+        let job = |id: &str, key| xsubmit(Xsubmit { fields: words(&format!("k {key}")), ..submitting(id) });
+        (0..780).for_each(|n| node.apply(&job(&format!("job-{n}"), format!("many-{}", n % 50))));
+        node.apply(&job("behind", "0".into()));
+        node.apply(&job("newest", "1".into()));
+        node.lead();
+        let commit =
+            exec(vec![job("a", "0".into()), job("b", "0".into()), guard(SettleAction::Done, &[own])]);
+        assert!(BUDGET.exceeded_share(&commit, &node.shard.machine, 0).is_some());
+        if fails {
+            node.apply(&xsettle(Xsettle { delay_ms: Some(1000), ..settling(SettleAction::Fail, &[other]) }));
+        } else {
+            node.shard.wait_ms(111_000);
+            node.apply(&job("steady", "1".into()));
+        }
+        assert_eq!(BUDGET.exceeded_share(&commit, &node.shard.machine, 0), None, "{fails}");
+    }
+}
+
+#[test]
 fn a_key_with_steady_traffic_does_not_keep_the_turn() {
     let mut node = Node::new(keyed(1, None), 160, 4, &[8]);
     let add = |node: &mut Node, number: u64| {
