@@ -250,13 +250,26 @@ async fn without_a_policy_a_failure_after_missed_renewals_leaves_the_entry_to_it
     assert_eq!(ask(&mut admin, "ACL SETUSER u -xclaim -xpending").await, "OK");
     sleep(lease).await;
     client.xclaim("s", "g", "other", Duration::ZERO, [id]).just_id().await?;
-    drop(late.succeed);
+    drop(late);
     sleep(lease).await;
-    assert_eq!(ask(&mut admin, "ACL SETUSER u +xclaim +xpending").await, "OK");
-    wait_for("the loss", async || (!late.delivery.is_ours()).then_some(())).await;
-    driven.worker.stop().await?;
+    // The refused renewals stop the worker.
+    let _ = driven.worker.stop().await;
     let letters = format!("{:?}", client.xrange(DEAD, EntryId::MIN, EntryId::MAX).await?);
     assert!(!letters.contains("channel closed"), "{letters}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn without_a_policy_a_worker_recreates_a_group_that_was_deleted_long_before_its_job_failed() -> Outcome
+{
+    let (_cluster, client) = setup(None).await;
+    let (id, lease) = (add(&client).await, 300 * MS);
+    let mut driven = Driven::start(client.worker("s", "g", "c").concurrency(1).lease(lease)).await;
+    let late = driven.expect(id, 1).await;
+    client.raw("XGROUP DESTROY").key("s").arg("g").query::<i64>().await?;
+    sleep(lease).await;
+    drop(late);
+    driven.expect(id, 1).await;
     Ok(())
 }
 

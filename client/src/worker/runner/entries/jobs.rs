@@ -359,7 +359,7 @@ impl Jobs {
 
     pub(super) fn on_renewed(
         &mut self,
-        cx: &Context,
+        cx: &mut Context,
         policy: &GroupPolicy,
         sent: Instant,
         ids: Vec<EntryId>,
@@ -371,6 +371,10 @@ impl Jobs {
             Err(error) => {
                 if !receipt_ops::is_transient(&error) {
                     tracing::warn!(target: "weir_client", %error, "cannot renew leases");
+                    // Failed entries wait for a renewal, so no other request may meet this error.
+                    if !policy.is_set() && self.has_failed() {
+                        cx.note_failure(&error);
+                    }
                 }
                 return self.renew_at(Instant::now() + policy.lease() / 12);
             }
