@@ -174,16 +174,20 @@ def test_an_endless_loop_slows_the_timeouts_of_other_queues_even_if_it_has_none(
     assert "keeps computing" in worker.log
 
 
-@pytest.mark.parametrize("timeout", ["1m", None])
-def test_an_endless_loop_spares_other_jobs_before_it_is_cancelled_or_counts_as_long(app, queue, timeout):
+@pytest.mark.parametrize(("timeout", "loops"), [("1m", 1), (None, 1), (None, 12)])
+def test_endless_loops_spare_other_jobs_before_they_are_cancelled_or_count_as_long(app, queue, timeout, loops):
     source = """
+    import atexit
+
     from weir_queue import _leases
 
     # Beside the loop, the queries would take 10 s at this interval.
     sys.setswitchinterval(0.02)
     _leases.LONG_SECONDS, is_looping, has_ended = 60, threading.Event(), threading.Event()
 
-    @q.worker(attempts=1, concurrency=2)
+    atexit.register(lambda: emit("interval", seconds=sys.getswitchinterval()))
+
+    @q.worker(attempts=1, concurrency=13)
     def handle(job):
         while job.data == "loop" and not has_ended.is_set():
             is_looping.set()
@@ -193,9 +197,10 @@ def test_an_endless_loop_spares_other_jobs_before_it_is_cancelled_or_counts_as_l
                 time.sleep(0.0001)
         has_ended.set()
     """
-    queue.add_many([NewJob("loop", timeout=timeout), NewJob("queries", timeout="5s")])
+    queue.add_many([NewJob("queries", timeout="5s" if loops == 1 else "30s"), *[NewJob("loop", timeout=timeout)] * loops])
     worker = start(app, source, "--drain")
-    assert worker.summary() == {"done": 2} and "keeps computing" not in worker.log
+    assert worker.summary() == {"done": loops + 1} and "keeps computing" not in worker.log
+    assert [event["seconds"] for event in worker.events("interval")] == [pytest.approx(0.02)]
 
 
 def test_a_long_job_that_releases_the_gil_does_not_slow_timeouts(app, queue):

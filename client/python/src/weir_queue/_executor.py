@@ -95,6 +95,7 @@ class LocalExecutor:
 
     def close(self) -> None:
         self.threads.close()
+        runaways.restore_switch_interval()
 
     def _begin(self, attempt: Attempt, handler: Handler) -> None:
         if attempt.result or self.definition.stop_requested:

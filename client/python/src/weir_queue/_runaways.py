@@ -5,6 +5,7 @@ handler, which causes no warning, and at most doubles the timeouts of the other 
 Such a thread cannot be stopped, because an exception at an arbitrary point can leave a lock held for good.
 """
 
+import math
 import os
 import sys
 import threading
@@ -80,6 +81,15 @@ class Runaways:
             log.warning(message, rivals[0].job._stream.name, kind, rivals[0].job)
         return len(rivals)
 
+    def restore_switch_interval(self) -> None:
+        """For a worker that ends. Another one shortens the interval again if it needs to, and runaways remain."""
+        with self.lock:
+            self._switch_often(self.has_warned)
+
+    def reset_after_fork(self) -> None:
+        self._switch_often(False)
+        Runaways.__init__(self)
+
     def _switch_often(self, is_needed: bool) -> None:
         if is_needed and self.usual_switch_seconds is None:
             self.usual_switch_seconds = sys.getswitchinterval()
@@ -107,7 +117,8 @@ class Runaways:
         suspects = [each for each in shares if each.result or each.long_at <= self.sampled_at]
         # The threads share at most one core, and a busy machine may give them much less.
         self.computing = [each for each in suspects if shares[each] > BUSY_SHARE / len(suspects)]
-        self.busy = [each for each, share in shares.items() if share > BUSY_SHARE]
+        least_share = max(shares.values()) / 4 if sum(shares.values()) > BUSY_SHARE else math.inf
+        self.busy = [each for each, share in shares.items() if share >= least_share]
 
 
 def wake_delay() -> float:
@@ -123,4 +134,4 @@ def cpu_seconds(thread: int) -> float:
 runaways = Runaways()
 """All workers of a process share the GIL."""
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=lambda: Runaways.__init__(runaways))
+    os.register_at_fork(after_in_child=runaways.reset_after_fork)
