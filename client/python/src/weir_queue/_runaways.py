@@ -103,8 +103,9 @@ class Runaways:
         if self.is_probe_due:
             self.is_probe_due = False
             # A thread that holds the GIL yields it only after another has waited for the switch interval.
+            # That other thread may have begun to wait before the probe.
             delay = sorted(wake_delay() for _ in range(PROBES))[PROBES // 2]
-            if delay >= sys.getswitchinterval():
+            if delay >= sys.getswitchinterval() / 2:
                 self.contended_until = time.monotonic() + CONTENDED_SECONDS
         return time.monotonic() < self.contended_until
 
