@@ -374,6 +374,7 @@ impl Jobs {
                     // Failed entries wait for a renewal, so no other request may meet this error.
                     if !policy.is_set() && self.has_failed() {
                         cx.note_failure(&error);
+                        self.held.retain(|_, job| cx.fatal.is_none() || !job.has_failed());
                     }
                 }
                 return self.renew_at(Instant::now() + policy.lease() / 12);
