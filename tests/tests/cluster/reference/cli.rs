@@ -157,7 +157,8 @@ impl Part {
     }
 
     fn text_or_pointer(&self, command: &str, lists: &mut BTreeMap<String, String>) -> String {
-        let (list, rest) = self.text.split_at(self.text.find("\n\n").unwrap_or(self.text.trim_end().len()));
+        let (list, rest) =
+            self.text.split_at(self.text.find("\n\n").unwrap_or_else(|| self.text.trim_end().len()));
         if list.trim_start().starts_with(VALUES) && list.lines().count() >= SHARED_LIST_LINES_MIN {
             let first = lists.entry(words(list)).or_insert_with(|| command.to_owned());
             if first != command {
