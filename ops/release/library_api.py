@@ -19,9 +19,15 @@ def python_breaks(released: Path, current: Path) -> list[str]:
                 breaks += griffe.find_breaking_changes(old[name], new[name])
             except KeyError:
                 return [f"{path} has moved, so its options cannot be compared; import it there"]
+    return [f"{each.obj.path}: {each.kind.value}" for each in breaks if not is_internal(each)]
+
+
+def is_internal(change: griffe.Breakage) -> bool:
+    if change.kind == griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT:
+        # The private fields of a dataclass are parameters of its __init__.
+        return bool(change.old_value.name.startswith("_"))
     # The "value" of an instance attribute is the expression that __init__ assigns to it.
-    ignored = griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
-    return [f"{each.obj.path}: {each.kind.value}" for each in breaks if each.kind != ignored]
+    return change.kind == griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
 
 
 def option_classes(package: griffe.Object | griffe.Alias) -> Iterator[str]:
