@@ -52,5 +52,5 @@ async def export(number: int) -> None:
 if config["healed"]:
     queue.task(name="export")(export)
 logging.getLogger("weir_queue").addFilter(lambda record: "OOM" in record.getMessage())
-queue.worker(concurrency=16)
+queue.configure_tasks(concurrency=16)
 queue.run()
