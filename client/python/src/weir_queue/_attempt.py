@@ -38,6 +38,8 @@ class Result(NamedTuple):
     """A task that this worker lacks. The server then chooses the delay."""
 
     def arguments(self) -> Command:
+        if self == DONE:
+            return ["DONE"]
         options = {
             "DELAY": self.delay_ms if self.task is None else None,
             "TOGETHER": self.together if self.together > 1 else None,

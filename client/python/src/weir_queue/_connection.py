@@ -125,18 +125,20 @@ class Connection:
         """Sends the commands within a session. That is renewed if a change of the leader has ended it."""
         socket = pool.take(Endpoint(address, self.url, False), self.identity)
         for _ in range(2):
-            self._revoke_unanswered(socket, seconds)
+            if unanswered:
+                self._revoke_unanswered(socket, seconds)
             session = socket.open_session(seconds)
             is_answered = False
             if caller := current_caller.get():
                 caller.begin((self.place, session))
             try:
                 replies = socket.exchange(commands, seconds, interrupt)
-                is_answered = not has_error(replies, "UNKNOWN")
+                codes = error_codes(replies)
+                is_answered = "UNKNOWN" not in codes
             finally:
                 if session and not is_answered:
                     unanswered.add((self.place, session))
-            if not has_error(replies, "NOSESSION"):
+            if "NOSESSION" not in codes:
                 break
             socket.session = None
         pool.put(socket, self.identity)
@@ -148,7 +150,7 @@ class Connection:
                 continue
             [reply] = socket.exchange([["CLIENT", "REVOKE", session, self.slot]], seconds)
             # A standby serves reads, and refuses the request itself if that writes.
-            if has_error([reply], "READONLY"):
+            if "READONLY" in error_codes([reply]):
                 return
             # A permanent error comes from a cluster that has no sessions yet.
             if isinstance(reply, ServerError) and reply.code in TRANSIENT:
@@ -191,12 +193,12 @@ def checked(replies: list[Any]) -> list[Any]:
     return replies
 
 
-def has_error(replies: list[Any], code: str) -> bool:
-    return any(isinstance(reply, ServerError) and reply.code == code for reply in replies)
+def error_codes(replies: list[Any]) -> list[str]:
+    return [reply.code for reply in replies if isinstance(reply, ServerError)]
 
 
 def text(value: bytes) -> str:
-    return value.decode(errors="replace")
+    return value.decode("utf-8", "replace")
 
 
 def as_map(pairs: list[Any]) -> dict[str, Any]:

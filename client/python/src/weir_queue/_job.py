@@ -114,7 +114,7 @@ class Job(Generic[T]):
         """The ID of the stream entry. It is the same for all attempts."""
         self.record_id = text(reply["job"]) if "job" in reply else None
         """The id of a job from `submit`, which `queue.job` takes. It is None for other jobs, and in other groups."""
-        self.fields = {name: text(value) for name, value in self._raw.items()}
+        self.fields = {name: value.decode("utf-8", "replace") for name, value in self._raw.items()}
         self.name = self.fields.get("name")
         self.key = self.fields.get("key")
         self.attempt: int = reply["attempt"]

@@ -148,9 +148,9 @@ class Results:
             log_death(self.group.title, attempt.job)
 
     def _is_fatal(self, attempt: Attempt) -> bool:
-        action = concluded(attempt).action
-        is_last = attempt.is_last_of_task or attempt.job.attempt == self.group.attempts_max
-        return action == "FATAL" or (action == "FAIL" and is_last)
+        if (action := concluded(attempt).action) != "FAIL":
+            return action == "FATAL"
+        return attempt.is_last_of_task or attempt.job.attempt == self.group.attempts_max
 
 
 def is_first(attempt: Attempt, verdicts: dict[Attempt, bool]) -> bool:

@@ -83,6 +83,9 @@ class Gate:
 
     def _room(self) -> int:
         """How many more suspects may start now."""
+        if not self.counted:
+            self.has_refused = False
+            return 1
         latest = self.clock() - ALONE_SECONDS
         while (oldest := next(iter(self.counted), None)) and self.counted[oldest] <= latest and not is_final(oldest):
             self._uncount(oldest)
