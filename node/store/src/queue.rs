@@ -91,6 +91,8 @@ pub(crate) struct Queue {
     pub(crate) room: u64,
     /// The bytes that fit into one of those files, however they are batched, as last published by the writer.
     pub(crate) backlog_bytes_max: u64,
+    /// The same behind an append for which a file was provided. That file may be any of the allocated ones.
+    pub(crate) behind_provided_bytes_max: u64,
     /// The request of the append that has the [`AppendTurn`].
     pub(crate) file_request: Option<FileRequest>,
     /// The size of the append for which a file was provided, until it is written. No other append is ahead of it.
@@ -118,10 +120,12 @@ impl Queue {
     }
 
     /// Whether an append of `bytes` has to wait for the writer. Only the writer notices a full disk, so the queue must stay
-    /// within the space that is already allocated. An append with a file of its own takes none of that.
+    /// within the space that is already allocated.
     fn is_backlogged(&self, bytes: u64) -> bool {
         let backlog = self.writing_bytes + self.bytes;
-        backlog > 0 && backlog - self.provided_bytes + bytes > self.backlog_bytes_max
+        let max =
+            if self.provided_bytes > 0 { self.behind_provided_bytes_max } else { self.backlog_bytes_max };
+        backlog > 0 && backlog - self.provided_bytes + bytes > max
     }
 
     /// Whether a file was provided for an append that the writer has not taken yet.
@@ -267,6 +271,7 @@ impl Shared {
                 writing_bytes: 0,
                 room: 0,
                 backlog_bytes_max: 0,
+                behind_provided_bytes_max: 0,
                 file_request: None,
                 provided_bytes: 0,
                 is_writing_provided: false,

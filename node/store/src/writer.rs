@@ -512,8 +512,10 @@ impl Writer {
         let disk_full = self.shared.budget.lock().files.no_space;
         // The other half is for the heads of a segment and its batches, for votes, and for copied entries.
         let backlog_bytes_max = spares.smallest_bytes().max(self.tail.room()) / 2;
+        let behind_provided_bytes_max = if spares.count() > 1 { spares.smallest_bytes() / 2 } else { 0 };
         let mut queue = self.shared.queue.lock();
         queue.finish_batch();
+        queue.behind_provided_bytes_max = behind_provided_bytes_max;
         (queue.room, queue.backlog_bytes_max) = (room, backlog_bytes_max);
         queue.disk_full = disk_full;
         drop(queue);

@@ -436,6 +436,36 @@ async fn appends_wait_if_the_disk_fills_before_the_writer_has_noticed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn appends_behind_a_large_one_do_not_count_on_the_file_that_it_takes() {
+    let segment_bytes = options(Durability::Always).segment_bytes as usize;
+    for (spare_segments, earlier) in (1..=2).flat_map(|spares| (0..12).map(move |earlier| (spares, earlier)))
+    {
+        let disk = FaultDisk::default();
+        let options = crate::WalOptions { spare_segments, ..options(Durability::Always) };
+        let wal = Wal::open(&disk.env(), Path::new(DIR), options).await.unwrap();
+        let log = wal.group(GroupId(1));
+        append(&log, entries(GroupId(1), 1, 0, 0, 100 + earlier * segment_bytes / 16))
+            .await
+            .unwrap()
+            .unwrap();
+        disk.limit(Some(disk.used()));
+        let appends = async {
+            for (index, eighths) in (1..).zip([6, 3, 6, 3]) {
+                let entry = entries(GroupId(1), 1, index, index, eighths * segment_bytes / 8);
+                log.append_when_room(entry, Box::new(drop)).await;
+            }
+        };
+        let free_space = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            disk.limit(None);
+        };
+        tokio::join!(biased; appends, free_space);
+        log.sync().await.unwrap_or_else(|error| panic!("{spare_segments} spares, {earlier}: {error}"));
+        assert_eq!(log.synced(), Some(LogPosition::new(1, 4)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_large_append_may_take_most_of_the_free_space() {
     let disk = FaultDisk::default();
     let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
