@@ -9,7 +9,7 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount volumes and create namespaces.
       options: --privileged --init
     timeout-minutes: 90

@@ -25,7 +25,7 @@ jobs:
         only: ${{ fromJSON(github.event.schedule == '17 9 * * 0' && '["build,coverage"]' || needs.plan.outputs.jobs) }}
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount volumes and create namespaces.
       options: --privileged --init
     steps:

@@ -11,7 +11,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests mount volumes and create namespaces.
       options: --privileged --init
     env:
@@ -38,7 +38,7 @@ jobs:
     runs-on: macos-15
     steps:
       - uses: actions/checkout@v7
-      - run: rustup default 1.95 && brew install just
+      - run: rustup default 1.100 && brew install just
       - run: just archive
       - uses: actions/upload-artifact@v7
         with:

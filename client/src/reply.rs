@@ -130,7 +130,9 @@ impl FromValue for Entry {
             let fields = match fields {
                 fields if fields.is_nil() => Vec::new(),
                 Value::Array(strings) if strings.len().is_multiple_of(2) => strings
-                    .chunks_exact(2)
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
                     .map(|pair| Some((pair[0].bytes()?.clone(), pair[1].bytes()?.clone())))
                     .collect::<Option<Vec<_>>>()?,
                 _ => return None,

@@ -3,7 +3,7 @@
 #   docker build -t localhost/weir -f ops/deploy/Dockerfile .
 
 # Needs Rust, a C compiler, make, Python 3 and CA certificates.
-ARG BUILD_IMAGE=rust:1.95-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 # Needs libgcc, and a glibc that is at least as new as that of BUILD_IMAGE.
 ARG BASE_IMAGE=debian:bookworm-slim
 

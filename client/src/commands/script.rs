@@ -18,7 +18,8 @@ impl Script {
     /// Computes the hash of a script. Nothing is sent.
     pub fn new(source: impl AsRef<str>) -> Script {
         let source = source.as_ref();
-        Script { source: source.into(), hash: format!("{:x}", Sha1::digest(source)).into() }
+        let hash: String = Sha1::digest(source).iter().map(|byte| format!("{byte:02x}")).collect();
+        Script { source: source.into(), hash: hash.into() }
     }
 
     /// Returns the SHA-1 hash in hexadecimal, as `EVALSHA` takes it.

@@ -6,9 +6,9 @@ pub(crate) enum CallError {
     #[error("unknown format version")]
     UnknownVersion,
     #[error("malformed request: {0}")]
-    MalformedRequest(postcard::Error),
+    MalformedRequest(weir_cluster::DecodeError),
     #[error("malformed reply: {0}")]
-    MalformedReply(postcard::Error),
+    MalformedReply(weir_cluster::DecodeError),
     /// The request names an archive that is not the one in this node's cluster map.
     #[error("this archive is not running")]
     NotRunning,

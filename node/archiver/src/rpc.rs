@@ -32,7 +32,9 @@ pub(crate) enum Request {
 
 impl Request {
     pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![VERSION]).expect("plain data always encodes").into()
+        let mut bytes = vec![VERSION];
+        postcard::to_extend(self, &mut bytes).expect("plain data always encodes");
+        bytes.into()
     }
 
     pub(crate) fn decode(payload: &[u8]) -> Result<Request, CallError> {

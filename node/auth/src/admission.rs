@@ -172,7 +172,7 @@ fn challenge(auth: &Authenticator, admins: &Admins, user: &str) -> (Vec<Exchange
 }
 
 async fn send(stream: &mut Encrypted, message: &impl Serialize) -> Result<(), Error> {
-    write_frame(stream, &[], &postcard::to_allocvec(message)?).await
+    write_frame(stream, &[], &postcard::to_vec(message)?).await
 }
 
 async fn receive<T: DeserializeOwned>(stream: &mut Encrypted) -> Result<T, Error> {

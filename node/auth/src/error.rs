@@ -49,8 +49,14 @@ impl From<snow::Error> for Error {
     }
 }
 
-impl From<postcard::Error> for Error {
-    fn from(_: postcard::Error) -> Self {
+impl<P, F> From<postcard::DeserializerError<P, F>> for Error {
+    fn from(_: postcard::DeserializerError<P, F>) -> Self {
+        Error::Invalid
+    }
+}
+
+impl<P, F> From<postcard::SerializerError<P, F>> for Error {
+    fn from(_: postcard::SerializerError<P, F>) -> Self {
         Error::Invalid
     }
 }

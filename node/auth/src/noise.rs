@@ -42,7 +42,7 @@ impl Handshake {
 
     pub(crate) async fn send(&mut self, payload: &impl Serialize) -> Result<(), Error> {
         let mut message = vec![0; HANDSHAKE_BYTES_MAX];
-        let length = self.state.write_message(&postcard::to_allocvec(payload)?, &mut message)?;
+        let length = self.state.write_message(&postcard::to_vec(payload)?, &mut message)?;
         let preamble: &[u8] = if self.state.is_initiator() { self.mode.preamble() } else { &[] };
         write_frame(&mut self.io, preamble, &message[..length]).await
     }

@@ -136,7 +136,7 @@ fn field(header: &[u8], at: usize) -> u64 {
 
 /// Encodes structured contents with postcard.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("plain data always encodes")
+    postcard::to_vec(value).expect("plain data always encodes")
 }
 
 /// The reverse of [`encode`].

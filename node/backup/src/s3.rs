@@ -122,6 +122,7 @@ pub(crate) fn client(
         }
     }
     // Fails only if a provider is already installed.
+    #[expect(deprecated, reason = "the provider of weir-tls")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
     let client = builder.with_bucket_name(bucket).with_retry(retry).build();

@@ -55,7 +55,7 @@ fn overwrite(path: &Path, bytes: &[u8]) {
 #[tokio::test]
 async fn each_fault_of_a_backup_is_named() {
     let ((dir, store), disk) = (folder().await, Env::system().disk);
-    let chunks = [b'a', b'b', b'c'].map(|byte| vec![string(&byte.to_string(), vec![byte; 5 << 20].into())]);
+    let chunks = b"abc".map(|byte| vec![string(&byte.to_string(), vec![byte; 5 << 20].into())]);
     let id = write_backup(&store, 1000, &chunks).await;
     assert!(read_newest(&store).await.unwrap() == chunks);
     let file = |name: &str| dir.path().join("backups").join(&id).join(name);

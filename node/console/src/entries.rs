@@ -79,8 +79,11 @@ impl Fields {
 
     /// From alternating names and values.
     pub(crate) fn of_reply(items: &[Value], detail: Detail) -> Result<Self, ApiError> {
-        let pair = |pair: &[Value]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
-        Ok(Self::new(&items.chunks_exact(2).map(pair).collect::<Result<Vec<_>, ApiError>>()?, detail))
+        let pair = |pair: &[Value; 2]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
+        Ok(Self::new(
+            &items.as_chunks::<2>().0.iter().map(pair).collect::<Result<Vec<_>, ApiError>>()?,
+            detail,
+        ))
     }
 }
 
@@ -176,7 +179,7 @@ pub(crate) async fn value(caller: Caller, Params(of): Params<FieldOf>) -> Result
     let id = entry_id("id", &of.id)?;
     let reply = caller.connect(of.db).await?.call(&command!["XRANGE", of.key, id, id]).await?;
     let row = array(&reply)?.first().ok_or_else(|| ApiError::not_found("the stream has no such entry"))?;
-    let pair = parts(row)?.1.chunks_exact(2).nth(of.field);
+    let pair = parts(row)?.1.as_chunks::<2>().0.get(of.field);
     let pair = pair.ok_or_else(|| ApiError::not_found("the entry has no field at this position"))?;
     let headers =
         [(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, "attachment")];

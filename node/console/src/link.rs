@@ -157,7 +157,8 @@ pub(crate) fn array(value: &Value) -> Result<&[Value], ApiError> {
 
 /// A value of a map, which is a flat array in RESP2.
 pub(crate) fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
-    let pair = map.array()?.chunks_exact(2).find(|pair| pair[0].bytes().is_some_and(|it| it == name))?;
+    let pair =
+        map.array()?.as_chunks::<2>().0.iter().find(|pair| pair[0].bytes().is_some_and(|it| it == name))?;
     Some(&pair[1])
 }
 

@@ -31,7 +31,8 @@ impl Task {
 
     /// From alternating names and values.
     pub(crate) fn of_reply(items: &[Value]) -> Task {
-        let pair = items.chunks_exact(2).find(|pair| pair[0].bytes().is_some_and(|name| name == NAME));
+        let pair =
+            items.as_chunks::<2>().0.iter().find(|pair| pair[0].bytes().is_some_and(|name| name == NAME));
         Task::new(pair.and_then(|pair| pair[1].bytes()))
     }
 

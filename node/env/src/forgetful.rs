@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rand::{Rng, TryRngCore, rngs::OsRng};
+use rand::{RngExt, TryRng, rngs::SysRng};
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::{DirectLog, Disk, File, OpenMode};
@@ -69,7 +69,7 @@ struct Inode {
 
 impl ForgetfulDisk {
     pub(crate) fn new(below: Arc<dyn Disk>, torn: bool) -> Self {
-        let boot = format!("{:016x}", OsRng.try_next_u64().expect("the system's random source works"));
+        let boot = format!("{:016x}", SysRng.try_next_u64().expect("the system's random source works"));
         Self { below, names: Mutex::default(), torn, boot }
     }
 

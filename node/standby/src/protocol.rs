@@ -329,7 +329,9 @@ pub(crate) struct FeedVerification {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, vec![VERSION]).expect("plain data always encodes").into()
+    let mut bytes = vec![VERSION];
+    postcard::to_extend(value, &mut bytes).expect("plain data always encodes");
+    bytes.into()
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {

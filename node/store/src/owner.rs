@@ -132,7 +132,7 @@ fn write(disk: &dyn Disk, dir: &Path, record: &Record) -> Result<(), Error> {
     let mut bytes = vec![0; HEADER_BYTES];
     bytes[..8].copy_from_slice(&MAGIC);
     bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
-    bytes.extend(postcard::to_allocvec(record).expect("own types serialize"));
+    bytes.extend(postcard::to_vec(record).expect("own types serialize"));
     let crc = crc(&bytes);
     bytes[12..16].copy_from_slice(&crc.to_le_bytes());
     let path = dir.join(FILE);

@@ -9,6 +9,10 @@ use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 use weir_env::Clock;
 
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but needs only a C compiler and builds quickly"
+)]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_stored_number_is_checked() {
-        assert_eq!(postcard::to_allocvec(&Database(15)).unwrap(), [15]);
+        assert_eq!(postcard::to_vec(&Database(15)).unwrap(), [15]);
         assert_eq!(postcard::from_bytes(&[15]), Ok(Database(15)));
         assert!(postcard::from_bytes::<Database>(&[16]).is_err());
     }

@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn an_id_is_stored_as_two_varints() {
-        assert_eq!(postcard::to_allocvec(&EntryId::new(300, 7)).unwrap(), [0xac, 0x02, 0x07]);
+        assert_eq!(postcard::to_vec(&EntryId::new(300, 7)).unwrap(), [0xac, 0x02, 0x07]);
     }
 
     /// The expected values are the replies of Redis 8.10 to `XADD`.

@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn a_range_is_stored_as_two_varints() {
         let range = SlotRange { first: Slot(1), last: Slot(16383) };
-        assert_eq!(postcard::to_allocvec(&range).unwrap(), [0x01, 0xff, 0x7f]);
+        assert_eq!(postcard::to_vec(&range).unwrap(), [0x01, 0xff, 0x7f]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The fault that makes messages between nodes late, often while a node is paused.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 use super::{Cut, Who};

@@ -11,7 +11,7 @@ pub(crate) mod trigger;
 
 use std::fmt;
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 use self::hold::Hold;

@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use weir_env::Disk;
 
 use crate::{

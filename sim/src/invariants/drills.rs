@@ -3,7 +3,7 @@
 //! They cover rules that a random workload rarely reaches. In a command, `KEY` stands for the drill's key, and `; `
 //! separates commands that run atomically. A reply is written as its values, separated by spaces.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use self::Step::{Await, Follow, Read, Require, Script, Select, Unfollow, Wake, Write};
 use super::blocked_readers_wake;

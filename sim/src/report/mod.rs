@@ -136,7 +136,7 @@ fn read(file: &Path) -> Result<String, InputError> {
     }
     // `weir-sim example > FILE` writes UTF-16 in Windows PowerShell.
     let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        let units: Vec<u16> = bytes[2..].as_chunks::<2>().0.iter().map(|pair| unit(*pair)).collect();
         String::from_utf16(&units).map_err(|_| InputError::InvalidUtf16)
     };
     match bytes[..] {

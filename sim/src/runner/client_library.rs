@@ -5,7 +5,7 @@
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use weir_client::{Client, EntryId, Options, Worker};
 use weir_env::{Env, time::sleep};
 

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 use weir_env::{Env, time};
 use weir_raft::{
@@ -584,8 +584,8 @@ impl StateMachine for Toy {
         let sink: Box<dyn Any> = sink;
         let sink = sink.downcast::<ToySink>().map_err(|_| "a foreign sink")?;
         self.state = ToyState::default();
-        for id in sink.bytes.chunks_exact(8) {
-            self.state.push(u64::from_le_bytes(id.try_into().map_err(|_| "a cut id")?));
+        for id in sink.bytes.as_chunks::<8>().0 {
+            self.state.push(u64::from_le_bytes(*id));
         }
         self.last = Some(at.index);
         lock(&self.ledger).restores += 1;

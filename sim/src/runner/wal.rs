@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use weir_env::{Env, time};
 use weir_store::{Error, GroupId, GroupLog, LogEntry, LogPosition, Wal, WalOptions};
 

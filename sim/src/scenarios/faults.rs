@@ -1,6 +1,6 @@
 //! The kinds of faults, and their schedule.
 
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     hazard::Hazard::{

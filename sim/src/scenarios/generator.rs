@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::{
     faults,

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 /// A number in `range`, whose start must be positive. Each order of magnitude is equally likely.
 pub(super) fn logarithmic(rng: &mut StdRng, range: RangeInclusive<u64>) -> u64 {

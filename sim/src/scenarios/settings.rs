@@ -2,7 +2,7 @@
 //!
 //! The settings come from the server's own table, so a new numeric one varies unless it is listed here.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::{hazard::Hazard::Membership, part::Terms, plan::Plan, scale::logarithmic};
 

@@ -1,6 +1,6 @@
 //! The workloads: groups of clients with keys and a checker of their own.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::{
     faults::{self, Kind},

@@ -1,6 +1,6 @@
 //! Writes large entries, and reads them in a pipeline whose replies exceed the server's buffers.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::Fate;
 
 use super::{Worker, command, values, words};

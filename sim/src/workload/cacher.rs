@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 use turmoil::net::TcpStream;
 use weir_resp::{Connection, Value};

@@ -1,6 +1,6 @@
 //! Sends the commands of operators, deployment scripts and monitoring. Only an outage may make one fail.
 
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use weir_checker::reply::Fate;
 use weir_migration::export::{Opened, decode};
 use weir_resp::Value;
@@ -50,7 +50,7 @@ const HANDOVER_CHORES: &[&str] =
 pub(super) async fn run(mut me: Worker) {
     let all =
         if me.stage.crowd.flushes { HANDOVER_CHORES.to_vec() } else { [CHORES, REFUSABLE_CHORES].concat() };
-    let own: Vec<&str> = all.choose_multiple(me.client.rng(), CHORES_PER_CLIENT).copied().collect();
+    let own: Vec<&str> = all.sample(me.client.rng(), CHORES_PER_CLIENT).copied().collect();
     if me.client.rng().random_ratio(2, 5) {
         me.client.set_readonly();
     }

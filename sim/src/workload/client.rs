@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, io, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},

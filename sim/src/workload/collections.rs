@@ -1,7 +1,7 @@
 //! Uses dedicated lists, sorted sets and hashes as queues, scores and counters. The history is checked for
 //! linearizability.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
 

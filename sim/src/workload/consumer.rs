@@ -1,7 +1,7 @@
 //! A member of a consumer group. It reads new entries and acknowledges most of them. Occasionally it rereads its own
 //! pending entries, or claims those of other consumers.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::history::{Id, Outcome, What};
 
 use super::{GROUPS, Worker, pause_after, words};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep};
 use weir_checker::reply::Fate;
 use weir_resp::Value;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep};
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};

@@ -1,6 +1,6 @@
 //! Pipelines a job's data and then the job through a plain port, while a consumer waits for the job and looks up its data.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::Fate;
 use weir_client::key_slot;
 use weir_resp::ErrorKind;

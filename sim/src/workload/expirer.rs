@@ -1,6 +1,6 @@
 //! Sends scripts, transactions with scripts, and mixed pipelines to a hash and a stream whose contents keep expiring.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::Fate;
 
 use super::{Worker, command, in_script};

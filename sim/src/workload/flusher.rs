@@ -1,6 +1,6 @@
 //! Writes keys all over the slots, and deletes them with FLUSHALL or FLUSHDB. Nobody else relies on keys in such a run.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::Fate;
 
 use super::{Worker, values};

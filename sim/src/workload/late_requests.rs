@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 use weir_checker::reply::Fate;
 use weir_client::{Client, Options, key_slot};

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 use weir_client::{Appended, Client, Delivery, EntryId, Error, JobError, NewJob, Options, Worker};
 use weir_env::Env;

@@ -63,7 +63,7 @@ use std::{
     time::Duration,
 };
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::{sync::watch, task::spawn_local, time::sleep};
 use weir_checker::{
     history::{Op, Outcome, What},

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::ErrorKind;

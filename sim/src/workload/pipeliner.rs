@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
@@ -64,7 +64,7 @@ fn padding_of(journal: &str) -> String {
     format!("{journal}:padding")
 }
 
-fn draw_steps(rng: &mut impl Rng) -> Vec<Step> {
+fn draw_steps(rng: &mut impl RngExt) -> Vec<Step> {
     let mut steps: Vec<Step> = (0..rng.random_range(2..=9))
         .map(|_| match rng.random_range(0..60u32) {
             0..22 => Step::Append,

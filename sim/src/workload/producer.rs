@@ -1,7 +1,7 @@
 //! Sends XADD alone, in pipelines and in transactions. An entry that is not acknowledged is added again with a new
 //! token, as an application without idempotent appends would do.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::{
     history::What,
     reply::{Fate, is_passing},

@@ -1,7 +1,7 @@
 //! Readers without a group. At the leader, they must see every entry that was acknowledged before their request. On a
 //! READONLY connection they may lag, but must see no gaps.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::{
     history::{Id, Outcome, What},
     reply::{Fate, read_outcome},

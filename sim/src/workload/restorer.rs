@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, sleep};
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::Value;

@@ -1,7 +1,7 @@
 //! Creates, fills, reads and deletes streams and groups that no other workload uses. The history is checked for
 //! linearizability.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::{
     history::{read_entries, read_stream_entries},
     reply::{Fate, is_passing},

@@ -1,7 +1,7 @@
 //! Runs transactions, entry deletions and XNACK on dedicated streams and counters. The history is checked for
 //! linearizability.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
 

@@ -1,6 +1,6 @@
 //! Takes entries with NOACK, mostly parked when they come.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::history::What;
 
 use super::{GROUPS, NOACK_GROUP, Worker, pause_after, words};

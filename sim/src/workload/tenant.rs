@@ -1,6 +1,6 @@
 //! Uses a numbered database as an application uses one Redis: with untagged keys, and the same names as in other databases.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::Fate;
 use weir_resp::{ErrorKind, Value};
 

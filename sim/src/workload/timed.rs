@@ -1,6 +1,6 @@
 //! Sets values that end after a while, and reads those of everybody.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::reply::Fate;
 
 use super::{Worker, words};

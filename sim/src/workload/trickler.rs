@@ -1,6 +1,6 @@
 //! Appends to many small streams of one shard in turn, deletes some entries, and reads the streams back.
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 use weir_checker::reply::Fate;
 

@@ -26,7 +26,7 @@ pub(super) fn count(value: &Value) -> Option<u64> {
 }
 
 pub(super) fn field<'a>(pairs: &'a [Value], name: &str) -> Option<&'a Value> {
-    pairs.chunks_exact(2).find(|pair| text(&pair[0]) == Some(name)).map(|pair| &pair[1])
+    pairs.as_chunks::<2>().0.iter().find(|pair| text(&pair[0]) == Some(name)).map(|pair| &pair[1])
 }
 
 /// The ID of each entry, and what `read` finds in its fields.

@@ -17,7 +17,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use weir_env::{DirectLog, Disk, File, OpenMode};
 
 use self::medium::{Inode, Medium, lock};

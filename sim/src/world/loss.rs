@@ -1,6 +1,6 @@
 //! The effect of a network partition on messages.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 /// What a cut does to messages.

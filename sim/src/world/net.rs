@@ -14,7 +14,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 use weir_env::{

@@ -1,6 +1,6 @@
 //! How long something takes, known by a few of its quantiles.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// A distribution of times, in milliseconds: straight between the quantiles that are known.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,7 +44,7 @@ impl Quantiles {
     }
 
     /// Draws a time in whole milliseconds: up or down at random, so that the mean stays.
-    pub(crate) fn draw_ms(&self, rng: &mut impl Rng) -> u64 {
+    pub(crate) fn draw_ms(&self, rng: &mut impl RngExt) -> u64 {
         let ms = self.at(rng.random::<f64>());
         (ms.floor() as u64) + u64::from(rng.random::<f64>() < ms.fract())
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 use weir_env::{BoxFuture, Job, Next, Spawn, TaskHandle, Wake, WriterLoop, time};
 
 use crate::world::{

@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{TICK, trace::Digest};
 

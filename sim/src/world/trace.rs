@@ -157,13 +157,11 @@ impl Default for Digest {
 
 impl Digest {
     pub(crate) fn add(&mut self, bytes: &[u8]) {
-        let mut chunks = bytes.chunks_exact(8);
-        for chunk in &mut chunks {
-            let mut word = [0; 8];
-            word.copy_from_slice(chunk);
-            self.mix(u64::from_le_bytes(word));
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            self.mix(u64::from_le_bytes(*word));
         }
-        for byte in chunks.remainder() {
+        for byte in rest {
             self.mix(u64::from(*byte));
         }
         self.mix(bytes.len() as u64);

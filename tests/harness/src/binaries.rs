@@ -41,8 +41,9 @@ fn find(target: [&str; 2], file: &str) -> Result<PathBuf> {
     static FRESH: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let me = std::env::current_exe()?;
     let parent = me.parent().context("this program has no directory")?;
-    let is_test = parent.ends_with("deps");
-    let directory = parent.parent().filter(|_| is_test).unwrap_or(parent);
+    // Cargo runs a test from PROFILE/build/PACKAGE/HASH/out.
+    let is_test = parent.ends_with("out");
+    let directory = parent.ancestors().nth(4).filter(|_| is_test).unwrap_or(parent);
     let path = directory.join(file);
     let prebuilt = std::env::var_os("WEIR_BIN").is_some() && path.exists();
     let mut fresh = FRESH.lock().expect("building does not panic");

@@ -552,12 +552,12 @@ impl Cluster {
     /// The system does not tell.
     pub fn let_go_of_ended(&mut self) -> Result<Vec<String>> {
         let mut ended = Vec::new();
-        for node in 0..self.len() {
-            if let Some(process) = &mut self.nodes[node]
+        for (node, running) in self.nodes.iter_mut().enumerate() {
+            if let Some(process) = running
                 && let Some(status) = process.child.try_wait()?
             {
                 ended.push(format!("{} ended with {status}\n{}", name(node), process.tail()));
-                self.nodes[node] = None;
+                *running = None;
             }
         }
         Ok(ended)
@@ -568,8 +568,8 @@ impl Cluster {
     /// # Errors
     /// One did; the message carries the end of its log.
     pub fn assert_all_run(&mut self) -> Result<()> {
-        for node in 0..self.len() {
-            if let Some(process) = &mut self.nodes[node]
+        for (node, running) in self.nodes.iter_mut().enumerate() {
+            if let Some(process) = running
                 && let Some(status) = process.child.try_wait()?
             {
                 bail!("{} ended by itself with {status}\n{}", name(node), process.tail());

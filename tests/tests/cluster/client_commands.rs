@@ -57,7 +57,7 @@ impl<F: Future + Send, M: Fn() -> F + Clone + Send + 'static> Filter for LoseRep
     async fn reply(&mut self, chunk: Vec<u8>) -> Option<Vec<u8>> {
         let is_lost = self.is_armed
             && String::from_utf8_lossy(&chunk).contains(self.reply)
-            && self.losses.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok();
+            && self.losses.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok();
         if !is_lost {
             return Some(chunk);
         }

@@ -77,7 +77,7 @@ impl Link {
         let (bytes_left, gates) = (self.bytes_left.clone(), self.gates.clone());
         let rule = move |bytes: usize| {
             let spend = |left: u64| Some(left.saturating_sub(bytes as u64));
-            match bytes_left.fetch_update(Relaxed, Relaxed, spend) {
+            match bytes_left.try_update(Relaxed, Relaxed, spend) {
                 Ok(0) => Action::Close,
                 _ => Action::DeliverAt(Instant::now()),
             }

@@ -82,7 +82,7 @@ pub(crate) fn is_error(reply: &Value) -> bool {
 
 /// A value in an array of alternating names and values.
 pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut pairs = reply.items().chunks_exact(2);
+    let mut pairs = reply.items().as_chunks::<2>().0.iter();
     pairs.find(|pair| pair[0].bytes().is_some_and(|found| found == name)).map(|pair| &pair[1])
 }
 

@@ -83,8 +83,8 @@ pub(crate) fn string(value: &Value) -> Result<&Bytes, UnexpectedReply> {
 
 /// Alternating names and values.
 pub(crate) fn pairs(value: &Value) -> Result<Vec<(Bytes, Bytes)>, UnexpectedReply> {
-    let pair = |pair: &[Value]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
-    array(value)?.chunks_exact(2).map(pair).collect()
+    let pair = |pair: &[Value; 2]| Ok((string(&pair[0])?.clone(), string(&pair[1])?.clone()));
+    array(value)?.as_chunks::<2>().0.iter().map(pair).collect()
 }
 
 /// `None` unless it is an integer from 0.
@@ -97,7 +97,7 @@ pub(crate) fn field<'a>(map: &'a Value, wanted: &str) -> Option<&'a Value> {
     let is_wanted = |name: &Value| name.bytes().is_some_and(|name| name == wanted);
     match map {
         Value::Map(pairs) => pairs.iter().find(|(name, _)| is_wanted(name)).map(|(_, value)| value),
-        flat => flat.array()?.chunks_exact(2).find(|pair| is_wanted(&pair[0])).map(|pair| &pair[1]),
+        flat => flat.array()?.as_chunks::<2>().0.iter().find(|pair| is_wanted(&pair[0])).map(|pair| &pair[1]),
     }
 }
 

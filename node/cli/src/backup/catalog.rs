@@ -84,7 +84,9 @@ impl Changes {
         let field = |library: &Value, name: &str| {
             let pair = library
                 .items()
-                .chunks_exact(2)
+                .as_chunks::<2>()
+                .0
+                .iter()
                 .find(|pair| pair[0].bytes().is_some_and(|key| key == name))?;
             Some(pair[1].bytes()?.to_vec())
         };

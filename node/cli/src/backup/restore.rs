@@ -163,7 +163,7 @@ impl Restore<'_> {
         let is_exact = plan.backup.is_some() && !self.source.is_partial();
         let load = async {
             let mut loader = Loader::open(self.target, options).await?;
-            self.feed(&mut loader, "restoring", Some(weight).filter(|_| is_exact)).await?;
+            self.feed(&mut loader, "restoring", is_exact.then_some(weight)).await?;
             loader.finish().await
         };
         let loaded = load.await.map_err(|error| anyhow!("{error}; run the restore again to complete it"))?;

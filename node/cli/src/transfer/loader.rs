@@ -331,12 +331,12 @@ impl Worker {
             args.extend(write.args.iter().map(|arg| &arg[..]));
         }
         let errors: Vec<Value> = typed(self.step("RUN", args).await?)?;
-        let failed = |pair: &[Value]| {
+        let failed = |pair: &[Value; 2]| {
             let write = writes.get(typed::<u64>(pair[0].clone())? as usize);
             let text: Bytes = typed(pair[1].clone())?;
             Ok((write.ok_or_else(|| anyhow!("invalid position in a reply"))?.clone(), printable(&text)))
         };
-        errors.chunks_exact(2).map(failed).collect()
+        errors.as_chunks::<2>().0.iter().map(failed).collect()
     }
 
     async fn step<'a>(&mut self, verb: &str, args: impl IntoIterator<Item = &'a [u8]>) -> Result<Value> {

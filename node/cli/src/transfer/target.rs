@@ -221,7 +221,7 @@ impl Layout {
         let (mut lanes, mut sets) = (vec![0; usize::from(SLOT_COUNT)], Vec::new());
         for (lane, reply) in (0..).zip(replies) {
             let mut ranges = Vec::new();
-            for pair in typed::<Vec<u64>>(reply)?.chunks_exact(2) {
+            for pair in typed::<Vec<u64>>(reply)?.as_chunks::<2>().0 {
                 let (first, last) = (u16::try_from(pair[0])?, u16::try_from(pair[1])?);
                 lanes.get_mut(first.into()..=last.into()).context("invalid slots in a reply")?.fill(lane);
                 ranges.push(SlotRange { first: Slot(first), last: Slot(last) });

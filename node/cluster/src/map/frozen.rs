@@ -99,7 +99,7 @@ fn level_2_is_frozen() {
     );
     assert_eq!(MetaCommand::Create(vec![9]).encode(), [5, 6, 1, 9]);
     let states = [NodeState::Active, NodeState::Replacing, NodeState::Draining, NodeState::Removing];
-    assert_eq!(postcard::to_allocvec(&states).unwrap(), [0, 1, 2, 3]);
+    assert_eq!(postcard::to_vec(&states).unwrap(), [0, 1, 2, 3]);
 }
 
 #[test]

@@ -440,7 +440,7 @@ fn map_from_bytes(bytes: &[u8]) -> Result<ClusterMap, DecodeError> {
 
 fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![version];
-    match postcard::to_allocvec(value) {
+    match postcard::to_vec(value) {
         Ok(body) => bytes.extend_from_slice(&body),
         Err(e) => unreachable!("plain data always encodes: {e}"),
     }
@@ -476,7 +476,7 @@ enum DecodeError {
     #[error("cluster map is unreadable: trailing bytes")]
     TrailingBytes,
     #[error("cluster map is unreadable: {0}")]
-    Malformed(postcard::Error),
+    Malformed(crate::DecodeError),
 }
 
 /// Applies the meta log. Publishes every new map.

@@ -23,7 +23,7 @@ pub(crate) fn backup(args: &[Bytes]) -> Parsed {
             start(url, Some(ms.ok_or("ERR the base interval must be at least 1000 ms")?))?
         }
         [word, pairs @ ..] if is(word, "SETTINGS") && pairs.len().is_multiple_of(2) => {
-            let pairs = pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone()));
+            let pairs = pairs.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone()));
             return call(WeirCall::BackupSettings(pairs.collect()));
         }
         _ => return Err(SYNTAX.into()),

@@ -16,7 +16,7 @@ fn query(args: &[Bytes], query: HashQuery) -> Parsed {
 }
 
 fn pairs(strings: &[Bytes]) -> Vec<(Bytes, Bytes)> {
-    strings.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+    strings.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())).collect()
 }
 
 pub(crate) fn hset(args: &[Bytes]) -> Parsed {

@@ -9,7 +9,9 @@ use serde::de::DeserializeOwned;
 const VERSION: u8 = 1;
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, vec![VERSION]).expect("plain data always encodes").into()
+    let mut bytes = vec![VERSION];
+    postcard::to_extend(value, &mut bytes).expect("plain data always encodes");
+    bytes.into()
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
@@ -28,5 +30,5 @@ pub(crate) enum DecodeError {
     #[error("unknown format version {0}")]
     UnknownVersion(u8),
     #[error("malformed data: {0}")]
-    Malformed(postcard::Error),
+    Malformed(weir_cluster::DecodeError),
 }

@@ -346,7 +346,9 @@ pub fn partition_all_slots(sets: impl IntoIterator<Item = SlotSet>) -> bool {
 
 /// Encodes a message or a binary reply: a version byte, then postcard.
 pub fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, vec![VERSION]).expect("plain data always encodes").into()
+    let mut bytes = vec![VERSION];
+    postcard::to_extend(value, &mut bytes).expect("plain data always encodes");
+    bytes.into()
 }
 
 /// Reads the result of [`encode`].

@@ -58,7 +58,7 @@ impl From<DecodeError> for std::io::Error {
 
 pub(crate) fn to_bytes<T: Serialize>(value: &T) -> Bytes {
     // Serializing these types into memory cannot fail.
-    Bytes::from(postcard::to_allocvec(value).expect("own types serialize"))
+    Bytes::from(postcard::to_vec(value).expect("own types serialize"))
 }
 
 pub(crate) fn from_bytes<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {

@@ -49,7 +49,7 @@ const POLL: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 enum ExchangeError {
     #[error("bad announcement: {0}")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] weir_cluster::DecodeError),
     #[error(transparent)]
     Call(weir_raft::Error),
 }
@@ -77,7 +77,7 @@ impl Announcement {
 
     /// Encodes the announcement for a peer.
     pub fn encode(&self) -> Bytes {
-        match postcard::to_allocvec(self) {
+        match postcard::to_vec(self) {
             Ok(bytes) => bytes.into(),
             Err(e) => unreachable!("plain data always encodes: {e}"),
         }
@@ -115,13 +115,12 @@ impl Message {
         let health =
             (topology.own_health_report(), topology.with_failures(|all| all.records(Instant::now())));
         let sealable_bytes = view.own_memory().map_or(0, |report| report.sealable_bytes);
-        let encoded =
-            postcard::to_allocvec(&(announcement, replicas, ports, usage, time, health, sealable_bytes))
-                .and_then(|bytes| {
-                    // The padding has a length, so that a later release can append further parts.
-                    let padding = "\0".repeat(padded_bytes.saturating_sub(bytes.len()));
-                    postcard::to_extend(&padding, bytes)
-                });
+        let encoded = postcard::to_vec(&(announcement, replicas, ports, usage, time, health, sealable_bytes))
+            .and_then(|mut bytes| {
+                // The padding has a length, so that a later release can append further parts.
+                let padding = "\0".repeat(padded_bytes.saturating_sub(bytes.len()));
+                postcard::to_extend(&padding, &mut bytes).map(|()| bytes)
+            });
         match encoded {
             Ok(bytes) => bytes.into(),
             Err(e) => unreachable!("plain data always encodes: {e}"),
@@ -129,10 +128,10 @@ impl Message {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, ExchangeError> {
-        fn optional<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(Option<T>, &[u8])> {
+        fn optional<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Option<T>, &[u8]), ExchangeError> {
             match bytes.is_empty() {
                 true => Ok((None, bytes)),
-                false => postcard::take_from_bytes(bytes).map(|(part, rest)| (Some(part), rest)),
+                false => Ok(postcard::take_from_bytes(bytes).map(|(part, rest)| (Some(part), rest))?),
             }
         }
         let (announcement, rest) = postcard::take_from_bytes(bytes)?;

@@ -58,7 +58,7 @@ impl Publisher {
     }
 
     /// Serves [`Rpc::Subscriptions`].
-    pub(crate) async fn serve_counts(&self, request: &[u8]) -> postcard::Result<Bytes> {
+    pub(crate) async fn serve_counts(&self, request: &[u8]) -> Result<Bytes, weir_cluster::DecodeError> {
         let (cursor, changes) = self.hub.changes.poll(postcard::from_bytes(request)?, POLL).await;
         let (is_complete, mut bytes) = (changes.is_none(), 0);
         let counts = changes.unwrap_or_else(|| {
@@ -67,7 +67,9 @@ impl Publisher {
                 bytes <= BYTES_MAX
             })
         });
-        postcard::to_allocvec(&Update { cursor, is_complete, counts }).map(Bytes::from)
+        Ok(postcard::to_vec(&Update { cursor, is_complete, counts })
+            .expect("plain data always encodes")
+            .into())
     }
 
     pub(crate) async fn follow_counts(self: Arc<Self>) {
@@ -111,7 +113,7 @@ impl Publisher {
     }
 
     async fn poll_peer(&self, peer: NodeId, cursor: Cursor) -> Option<Update> {
-        let request = postcard::to_allocvec(&cursor).ok().filter(|_| self.topology.view().reachable(peer))?;
+        let request = postcard::to_vec(&cursor).ok().filter(|_| self.topology.view().reachable(peer))?;
         let reply = self.peers.call_work(peer, Rpc::Subscriptions.number(), request.into(), 2 * POLL).await;
         postcard::from_bytes(&reply.ok()?).ok()
     }

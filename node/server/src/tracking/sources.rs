@@ -104,13 +104,13 @@ impl Sources {
     }
 
     async fn poll(&self, leader: Option<NodeId>, id: ShardId, cursor: Cursor) -> Option<Update> {
-        let request = postcard::to_allocvec(&(id, cursor, READS_FLUSH)).ok()?.into();
+        let request = postcard::to_vec(&(id, cursor, READS_FLUSH)).ok()?.into();
         let reply = self.peers.call_work(leader?, Rpc::Changes.number(), request, SILENCE_MAX).await;
         postcard::from_bytes(&reply.ok()?).ok()
     }
 
     /// Serves [`Rpc::Changes`].
-    pub(crate) async fn serve(&self, request: &[u8]) -> postcard::Result<Bytes> {
+    pub(crate) async fn serve(&self, request: &[u8]) -> Result<Bytes, weir_cluster::DecodeError> {
         let ((id, cursor), rest): ((ShardId, Cursor), _) = postcard::take_from_bytes(request)?;
         let readable = |change: Change| match change {
             Change::Flush(_) if rest.first() != Some(&READS_FLUSH) => Change::Everything,
@@ -124,6 +124,6 @@ impl Sources {
             true => (next, changes.map(of_shard)),
             false => Update::default(),
         };
-        postcard::to_allocvec(&update).map(Bytes::from)
+        Ok(postcard::to_vec(&update).expect("plain data always encodes").into())
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Place(Arc<BlockedClients>);
 impl BlockedClients {
     /// Returns a place, unless `limit` are taken.
     pub(crate) fn admit(self: &Arc<Self>, limit: usize) -> Option<Place> {
-        self.0.fetch_update(Relaxed, Relaxed, |count| (count < limit).then_some(count + 1)).ok()?;
+        self.0.try_update(Relaxed, Relaxed, |count| (count < limit).then_some(count + 1)).ok()?;
         Some(Place(self.clone()))
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn encode(payload: &[u8], blocks: &[Range<usize>]) -> io::Result<Vec<
         lengths.push((part.len() as u32, frame.len() as u32));
         frames.extend(frame);
     }
-    header = postcard::to_extend(&lengths, header).map_err(io::Error::other)?;
+    postcard::to_extend(&lengths, &mut header).map_err(io::Error::other)?;
     Ok([&SPLIT_MAGIC[..], &(header.len() as u32).to_le_bytes(), &header, &frames].concat())
 }
 

@@ -250,7 +250,7 @@ impl Payload for Stored {
     fn put_address(&self, out: &mut Vec<u8>) {
         // A payload that is still being received has no address.
         let Some(record) = self.record.get() else { return };
-        match postcard::to_allocvec(&(record.address(), self.len)) {
+        match postcard::to_vec(&(record.address(), self.len)) {
             Ok(address) => out.extend(address),
             Err(error) => unreachable!("integers always encode: {error}"),
         }

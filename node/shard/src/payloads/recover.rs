@@ -48,8 +48,9 @@ impl Payloads {
 
     async fn fetch(&self, names: Vec<BlockName>) -> Option<Blocks> {
         let mut found: Blocks = vec![None; names.len()];
-        let request =
-            Bytes::from(postcard::to_extend::<Request, _>(&(self.shard, names), vec![VERSION]).ok()?);
+        let mut request = vec![VERSION];
+        postcard::to_extend::<Request, _>(&(self.shard, names), &mut request).ok()?;
+        let request = Bytes::from(request);
         let voters = self.status.get()?.borrow().voters.clone();
         let others = voters.into_iter().filter(|voter| *voter != self.peers.me());
         let call = |voter| self.peers.call_work(voter, Rpc::Blocks.number(), request.clone(), CALL_TIMEOUT);
@@ -88,6 +89,6 @@ pub(crate) async fn serve(
         request.strip_prefix(&[VERSION]).and_then(|rest| postcard::from_bytes::<Request>(rest).ok());
     let (shard, names) = request.ok_or(ServeError::MalformedRequest)?;
     let (machine, payloads) = replica(shard).ok_or(ServeError::NoReplica)?;
-    let find = move || postcard::to_allocvec::<Blocks>(&machine.find_blocks(&names)).ok();
+    let find = move || postcard::to_vec::<Blocks>(&machine.find_blocks(&names)).ok();
     payloads.blocking(find).await.flatten().map(Bytes::from).ok_or(ServeError::Stopping)
 }

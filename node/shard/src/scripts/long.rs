@@ -89,7 +89,8 @@ impl LongScripts {
         if hold.is_none() && core.serving() && !core.lock().seen.is_empty() {
             self.barrier().await;
         }
-        let term = Some(core.status.term()).filter(|_| core.serving());
+        let term = core.status.term();
+        let term = core.serving().then_some(term);
         let caught_up =
             term.is_none() && request.mode == ReadMode::Follower && self.freshness.catch_up().await;
         let (machine, now_ms) = match term {

@@ -16,7 +16,7 @@ use weir_types::EntryId;
 const COMMANDS_MAX: usize = 16;
 
 /// The writes to one key, in order.
-type Writes<'a> = SmallVec<[&'a Command; 4]>;
+type Writes<'a> = SmallVec<&'a Command, 4>;
 
 impl Machine {
     /// Returns `true` only if no command among `ops` will fail. Each write must name one key, so that keys can be
@@ -27,7 +27,7 @@ impl Machine {
         else {
             return false;
         };
-        let mut by_key = SmallVec::<[(&Key, Writes<'_>); 4]>::new();
+        let mut by_key = SmallVec::<(&Key, Writes<'_>), 4>::new();
         for op in ops {
             let Op::Command(command) = op else { continue };
             let mut keys = command.keys();
@@ -37,7 +37,7 @@ impl Machine {
             };
             match by_key.iter_mut().find(|(other, _)| *other == key) {
                 Some((_, writes)) => writes.push(command.bare()),
-                None => by_key.push((key, Writes::from_slice(&[command.bare()]))),
+                None => by_key.push((key, Writes::from([command.bare()]))),
             }
         }
         let is_written = |key: &Key| by_key.iter().any(|(written, _)| *written == key);

@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 /// An ID in either form. One of a usual length needs no allocation.
-pub(crate) type Buffer = SmallVec<[u8; 64]>;
+pub(crate) type Buffer = SmallVec<u8, 64>;
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 const NO_DIGIT: u8 = 0xff;
@@ -25,7 +25,7 @@ pub(crate) fn pack(id: &[u8]) -> Buffer {
     let digits = id.iter().rev().take_while(|byte| value(**byte) != NO_DIGIT).count();
     let pairs = u8::try_from(digits / 2).unwrap_or(u8::MAX);
     let (head, tail) = id.split_at(id.len() - 2 * usize::from(pairs));
-    let mut packed = Buffer::from_elem(pairs, 1 + head.len() + tail.len() / 2);
+    let mut packed = smallvec::from_elem(pairs, 1 + head.len() + tail.len() / 2);
     let (literal, bytes) = packed[1..].split_at_mut(head.len());
     literal.copy_from_slice(head);
     for (at, byte) in bytes.iter_mut().enumerate() {
@@ -38,7 +38,7 @@ pub(crate) fn pack(id: &[u8]) -> Buffer {
 pub(crate) fn unpack(packed: &[u8]) -> Buffer {
     let (pairs, rest) = (usize::from(packed[0]), &packed[1..]);
     let (head, tail) = rest.split_at(rest.len() - pairs);
-    let mut id = Buffer::from_elem(0, head.len() + 2 * pairs);
+    let mut id = smallvec::from_elem(0, head.len() + 2 * pairs);
     let (literal, digits) = id.split_at_mut(head.len());
     literal.copy_from_slice(head);
     for (at, byte) in tail.iter().enumerate() {

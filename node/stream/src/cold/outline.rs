@@ -244,7 +244,7 @@ impl Marks<'_> {
     /// Skips the live entries that have the next sequence number and the same sizes as the previous one. Returns their
     /// number, or `None` if a sequence number overflows. The first entry must have been read.
     fn skip_repeats(&mut self) -> Option<usize> {
-        let words = self.rest.chunks_exact(8).take_while(|heads| **heads == [0; 8]).count();
+        let words = self.rest.as_chunks::<8>().0.iter().take_while(|heads| **heads == [0; 8]).count();
         let count = 8 * words + self.rest[8 * words..].iter().take_while(|head| **head == 0).count();
         self.rest = &self.rest[count..];
         self.mark.id.seq = self.mark.id.seq.checked_add(count as u64)?;

@@ -37,7 +37,9 @@ impl Batch {
         let transfers = self.commands.iter().any(|command| matches!(command, Command::Transfer(_)));
         let level = newest(self.commands.iter().map(Command::format)).level();
         let version = VERSIONS[level as usize - 1][usize::from(transfers)];
-        postcard::to_extend(self, vec![version]).expect("a batch has no value that postcard rejects")
+        let mut bytes = vec![version];
+        postcard::to_extend(self, &mut bytes).expect("a batch has no value that postcard rejects");
+        bytes
     }
 
     /// Whether an encoded batch has a [`Command::Transfer`].

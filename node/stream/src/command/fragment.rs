@@ -518,8 +518,9 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
         9 => VERSION_LEVEL9,
         10.. => VERSION_LEVEL10,
     };
-    postcard::to_extend(fragments, alloc::vec![version])
-        .expect("fragments have no value that postcard rejects")
+    let mut bytes = alloc::vec![version];
+    postcard::to_extend(fragments, &mut bytes).expect("fragments have no value that postcard rejects");
+    bytes
 }
 
 /// Reads the result of [`encode`]. The contents are checked when they are applied.

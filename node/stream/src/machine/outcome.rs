@@ -21,7 +21,7 @@ pub struct Outcome {
 }
 
 /// The effects of one command. Most commands have at most one, which is stored without an allocation.
-pub type Effects = SmallVec<[Effect; 1]>;
+pub type Effects = SmallVec<Effect, 1>;
 
 /// An action that the server must take after apply. Apart from replies, effects are the machine's only output.
 #[derive(Debug)]

@@ -33,7 +33,7 @@ pub struct JobTiming {
     /// What the times measure.
     pub phase: JobPhase,
     /// Each duration in milliseconds, with its number of jobs. The jobs of a batch mostly share one.
-    pub durations: SmallVec<[(u64, u64); 1]>,
+    pub durations: SmallVec<(u64, u64), 1>,
 }
 
 impl JobTiming {

@@ -174,9 +174,9 @@ mod tests {
         let following =
             Following { source: "s".into(), name: "n".into(), databases: [Database::ZERO].into() };
         let pauses = [Pause::Nowhere, Pause::Everywhere, Pause::In(following)];
-        assert_eq!(postcard::to_allocvec(&pauses).unwrap(), [0, 1, 2, 1, b's', 1, b'n', 1, 0]);
+        assert_eq!(postcard::to_vec(&pauses).unwrap(), [0, 1, 2, 1, b's', 1, b'n', 1, 0]);
         // The check value of CRC-32C for 32 zero bytes.
         let streams = StreamNames::new(&StreamNames::hash(Database::ZERO, &[0; 31])).unwrap();
-        assert_eq!(postcard::to_allocvec(&Pause::Streams(streams)).unwrap(), [3, 4, 0x8a, 0x91, 0x36, 0xaa]);
+        assert_eq!(postcard::to_vec(&Pause::Streams(streams)).unwrap(), [3, 4, 0x8a, 0x91, 0x36, 0xaa]);
     }
 }

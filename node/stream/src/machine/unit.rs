@@ -33,7 +33,7 @@ pub(crate) struct Unit {
     /// The keys that were read for the client.
     pub(crate) lookups: Lookups,
     /// Keys whose blocked clients must be woken.
-    wakes: SmallVec<[(Database, Key); 1]>,
+    wakes: SmallVec<(Database, Key), 1>,
     /// Keys that got entries, with the first new ID. Their readers are woken if such an entry is left at the end.
     added: Vec<(Database, Key, EntryId)>,
     pub(crate) effects: Effects,

@@ -70,9 +70,9 @@ mod tests {
     #[test]
     fn the_wire_format_is_that_of_a_vector() {
         let bytes: Vec<u8> = (0..=255).collect();
-        let encoded = postcard::to_allocvec(&bytes).unwrap();
+        let encoded = postcard::to_vec(&bytes).unwrap();
         let buffer = ReplyBuffer::Owned(bytes);
-        assert_eq!(postcard::to_allocvec(&buffer).unwrap(), encoded);
+        assert_eq!(postcard::to_vec(&buffer).unwrap(), encoded);
         assert_eq!(postcard::from_bytes::<ReplyBuffer>(&encoded).unwrap(), buffer);
     }
 }

@@ -10,8 +10,7 @@ use alloc::vec::Vec;
 use weir_types::EntryId;
 
 pub(super) fn put_postcard(out: &mut Vec<u8>, value: &impl serde::Serialize) {
-    *out = postcard::to_extend(value, core::mem::take(out))
-        .expect("the state has no value that postcard rejects");
+    postcard::to_extend(value, out).expect("the state has no value that postcard rejects");
 }
 
 /// Writes up to [`ROWS_MAX`] pairs. Returns the ID at which the next record starts, if any remain.

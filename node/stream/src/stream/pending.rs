@@ -235,8 +235,8 @@ impl Chunk {
     }
 
     /// Each owner with its number of rows.
-    fn owners(&self) -> SmallVec<[(u32, u32); 16]> {
-        let mut owners = SmallVec::<[(u32, u32); 16]>::new();
+    fn owners(&self) -> SmallVec<(u32, u32), 16> {
+        let mut owners = SmallVec::<(u32, u32), 16>::new();
         for (_, row) in self.rows.iter() {
             match owners.iter_mut().rfind(|(owner, _)| *owner == row.owner) {
                 Some((_, count)) => *count += 1,

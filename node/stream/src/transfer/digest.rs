@@ -102,8 +102,7 @@ fn stream_parts(seed: u64, stream: &Stream) -> Parts<'_> {
         block.put_fingerprint(&mut scanner, &mut bytes).ok_or(Unreadable)?;
         Ok(hash(seed, &[&bytes]))
     });
-    let encode =
-        |change| postcard::to_allocvec(&change).expect("changes have no value that postcard rejects");
+    let encode = |change| postcard::to_vec(&change).expect("changes have no value that postcard rejects");
     // The other cluster may be at a level without advisory rows, or have been when it got the stream.
     let rest = diff::after_blocks(None, stream)
         .filter_map(|mut change| change.drop_advisory_rows().then_some(change));

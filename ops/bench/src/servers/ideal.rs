@@ -196,7 +196,7 @@ async fn lead(port: u16, followers: &[u16], copy: Copy) -> Result<()> {
             for (client, numbers) in asked {
                 let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
                 // A closed connection is no fault; one that is full is.
-                if client.try_write(&bytes).map_or(bytes.len(), |sent| sent) < bytes.len() {
+                if client.try_write(&bytes).unwrap_or(bytes.len()) < bytes.len() {
                     anyhow::bail!("a client does not read its answers");
                 }
             }

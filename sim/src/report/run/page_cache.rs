@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use weir_cluster::{ShardId, map::ClusterMap};
 use weir_config::Durability;
 use weir_stream::key_slot;

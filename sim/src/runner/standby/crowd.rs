@@ -1,6 +1,6 @@
 //! The clients of other scenarios that take part in a run with a standby.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{scenarios::Scenario, workload::Crowd};
 

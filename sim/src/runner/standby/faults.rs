@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use weir_cluster::map::pairing::Role;
 
 use super::{Run, layout};

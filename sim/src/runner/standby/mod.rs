@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::check::Violation;
 use weir_cluster::map::pairing::Role;
 

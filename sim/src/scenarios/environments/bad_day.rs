@@ -2,7 +2,7 @@
 //!
 //! The limits are so small that a few hundred jobs reach them, so thousands of seeds are affordable.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     cluster::Limits,

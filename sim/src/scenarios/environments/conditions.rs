@@ -1,6 +1,6 @@
 //! Clusters that are slow or small for the whole run. Each has the fault that is hardest under its conditions.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     faults::{Crash, Fault, Mesh, Who, hold::Hold},

@@ -3,7 +3,7 @@
 mod bad_day;
 mod conditions;
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::{
     hazard::Hazard::{

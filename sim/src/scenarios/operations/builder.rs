@@ -1,6 +1,6 @@
 //! Builds the operator's script.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use weir_admin::Operation;
 
 use crate::{

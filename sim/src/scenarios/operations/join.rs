@@ -1,6 +1,6 @@
 //! Nodes join and receive replicas: one grows to three, three to five, or one more node takes its share.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use weir_admin::Operation::{Drain, Rebalance, Remove};
 
 use super::builder::{Builder, FAULT_MS_MAX, name};

@@ -8,7 +8,7 @@ mod reshard;
 mod stale_copy;
 mod zone_loss;
 
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 use weir_cluster::level::Level;
 
 use self::builder::Builder;

@@ -1,6 +1,6 @@
 //! Nodes are drained and removed, alive or dead, a dead node is repaired, and shards return to a node that they had left.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use weir_admin::Operation::{Drain, Rebalance, Remove, Undrain};
 
 use super::builder::{Builder, GROW, name};

@@ -1,6 +1,6 @@
 //! `--replace` rebuilds a node on an empty disk, on another machine, or from a damaged directory.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::builder::Builder;
 use crate::{cluster::membership::Step, faults::Damage, operator::script::Action, world::pick};

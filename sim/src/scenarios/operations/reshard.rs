@@ -1,6 +1,6 @@
 //! Slots move and shards come and go, with faults at each step of a migration.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use weir_admin::{MoveOptions, Operation};
 use weir_stream::Database;
 

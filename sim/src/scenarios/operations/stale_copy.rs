@@ -1,6 +1,6 @@
 //! A node starts from an old copy of its directory, must fence itself, and is rebuilt with `--replace`.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::builder::{Builder, GROW};
 use crate::{

@@ -153,10 +153,10 @@ impl<'a> Manager<'a> {
             me.stage.recorder.count_events("samples with evicted jobs", u64::from(!is_set("indexing")));
             me.stage.recorder.count_events("samples with rewound jobs", u64::from(has_short_lanes));
         }
-        let counter = |pair: &[Value]| {
+        let counter = |pair: &[Value; 2]| {
             Some(format!("{} {}", text(&pair[0])?, count(&pair[1]).filter(|count| *count > 0)?))
         };
-        let counters = Vec::from_iter(pairs.chunks_exact(2).filter_map(counter)).join(", ");
+        let counters = Vec::from_iter(pairs.as_chunks::<2>().0.iter().filter_map(counter)).join(", ");
         me.stage.trace.line(&me.name, &counters);
         Some(counters)
     }

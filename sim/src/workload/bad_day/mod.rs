@@ -12,7 +12,7 @@ mod spec;
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::spawn_local;
 use weir_resp::{ErrorKind, Value};
 

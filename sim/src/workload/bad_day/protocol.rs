@@ -1,6 +1,6 @@
 //! The commands of a bad day and their replies. Each parser returns `None` for a malformed reply.
 
-use rand::{Rng, SeedableRng, distr::Alphanumeric, rngs::StdRng};
+use rand::{RngExt, SeedableRng, distr::Alphanumeric, rngs::StdRng};
 use weir_resp::Value;
 
 use super::{BadDay, GROUP};

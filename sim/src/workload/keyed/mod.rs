@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::{task::spawn_local, time::sleep};
 use weir_resp::{ErrorKind, Value};
 

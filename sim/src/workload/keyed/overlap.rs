@@ -1,6 +1,6 @@
 //! A series with NOOVERLAP on a stream of its own. It starts without a group, and is replaced as at a program's start.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_checker::history::Id;
 use weir_resp::Value;
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rand::Rng;
+use rand::RngExt;
 use weir_admin::{StandbyRole, StandbyStatus};
 use weir_checker::reply::Fate;
 

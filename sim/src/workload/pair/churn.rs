@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use weir_checker::reply::Fate;
 
 use super::Pair;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 use tokio::time::sleep;
 use weir_admin::{MoveOptions, Operation, StandbyStatus};
 use weir_checker::reply::{Fate, is_passing};

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::spawn_local;
 use weir_checker::reply::Fate;
 use weir_cluster::map::pairing::Role;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 use weir_admin::{ClusterAccess, StandbyStart, StandbyStatus, StandbyVerification};

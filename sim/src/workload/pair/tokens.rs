@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::index::sample};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::index::sample};
 use tokio::{
     task::{JoinHandle, spawn_local},
     time::sleep,

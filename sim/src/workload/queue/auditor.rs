@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep},

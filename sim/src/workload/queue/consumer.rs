@@ -3,7 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 use weir_checker::history::Id;
 use weir_resp::Value;

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::{task::spawn_local, time::sleep};
 use weir_checker::{
     history::Id,

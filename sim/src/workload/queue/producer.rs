@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rand::Rng;
+use rand::RngExt;
 use weir_resp::Value;
 
 use super::{Outcome, Queue, command, unexpected};

@@ -1,7 +1,7 @@
 //! A worker that takes jobs ahead and in runs, and pipelines their settlements. Unlike the libraries, it goes on with a run
 //! after a failure and settles out of order, so the order of a key depends on the server alone.
 
-use rand::Rng;
+use rand::RngExt;
 use weir_stream::delivery::SettleAction::{Done, Fail, Fatal, Renew, Silent, Unstarted};
 
 use super::consumer::Consumer;

@@ -3,7 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::time::sleep;
 use weir_checker::reply::Fate;
 use weir_stream::delivery::SettleAction::{self, Done, Fail, Fatal, Renew, Silent};

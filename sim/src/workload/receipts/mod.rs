@@ -10,7 +10,7 @@ mod protocol;
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::spawn_local;
 
 use super::Worker;

@@ -1,6 +1,6 @@
 //! The commands of the pipeline and their replies. Each parser returns `None` for a reply that must not occur.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use weir_checker::{
     history::Id,
     reply::{Fate, is_passing},
@@ -215,13 +215,13 @@ pub(super) fn read_stored(prefix: &str) -> [Vec<String>; 3] {
 pub(super) fn stored(reply: &Value) -> Option<Stored> {
     let [journal, outputs, counters] = reply.array()? else { return None };
     let journal = entries(journal, |fields| parse::<usize>(field(fields, "request")?))?;
-    let counter = |pair: &[Value]| {
+    let counter = |pair: &[Value; 2]| {
         let (step, key) = text(&pair[0])?.split_once(':')?;
         Some(((step.parse::<usize>().ok()?, key.parse::<u8>().ok()?), parse::<u64>(&pair[1])?))
     };
     Some(Stored {
         journal: journal.into_iter().map(|(id, index)| (index, id.ms)).collect(),
         outputs: entries(outputs, job)?.into_iter().map(|(_, job)| job).collect(),
-        counters: counters.array()?.chunks_exact(2).map(counter).collect::<Option<_>>()?,
+        counters: counters.array()?.as_chunks::<2>().0.iter().map(counter).collect::<Option<_>>()?,
     })
 }

@@ -3,7 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::sleep;
 use weir_stream::delivery::SettleAction::{self, Done, Fail, Fatal, Renew, Silent, Unstarted};
 

@@ -1,6 +1,6 @@
 //! Creates the queue, and then cancels, deletes, trims and replays its jobs.
 
-use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use tokio::time::sleep;
 use weir_resp::ErrorKind;
 

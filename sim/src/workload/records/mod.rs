@@ -11,7 +11,7 @@ mod queue;
 use std::rc::Rc;
 
 use futures_util::future::join;
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::spawn_local;
 
 use self::queue::{PATIENCE, Queue};

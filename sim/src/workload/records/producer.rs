@@ -1,6 +1,6 @@
 //! Submits jobs of every kind, and repeats old submissions.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::queue::Queue;
 use crate::{

@@ -1,6 +1,6 @@
 //! The commands of the queue and their replies. Each parser returns `None` for a reply that must not occur.
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use weir_resp::Value;
 use weir_stream::delivery::{JobReceipt, SettleAction};
 

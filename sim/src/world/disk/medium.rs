@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 /// Unit that a disk writes whole, in bytes.
 const SECTOR: usize = 512;
@@ -49,7 +49,7 @@ impl Inode {
 
     /// Makes a write durable, except for one sector after its first. Does nothing and returns `false` unless the write
     /// changes several sectors, all within the file.
-    pub(crate) fn write_torn(&mut self, offset: usize, bytes: &[u8], rng: &mut dyn RngCore) -> bool {
+    pub(crate) fn write_torn(&mut self, offset: usize, bytes: &[u8], rng: &mut dyn Rng) -> bool {
         let end = offset + bytes.len();
         if end > self.live.len().min(self.stable.len()) {
             return false;
@@ -95,7 +95,7 @@ impl Inode {
 
     /// Simulates a failed sync. The kernel forgets which pages were dirty, so only some of them become durable, and no
     /// later sync writes the rest.
-    pub(crate) fn sync_failed(&mut self, rng: &mut dyn RngCore) {
+    pub(crate) fn sync_failed(&mut self, rng: &mut dyn Rng) {
         let survived = self.after_power_loss(rng);
         self.stable = survived;
         self.unsynced.clear();
@@ -111,7 +111,7 @@ impl Inode {
     }
 
     /// The bytes found after power came back.
-    fn after_power_loss(&self, rng: &mut dyn RngCore) -> Vec<u8> {
+    fn after_power_loss(&self, rng: &mut dyn Rng) -> Vec<u8> {
         let mut found = self.stable.clone();
         if self.unsynced.is_empty() {
             return found;
@@ -409,7 +409,7 @@ impl Medium {
     }
 
     /// Simulates a power loss. Only the durable state remains, plus a random part of the unsynced changes.
-    pub(crate) fn power_loss(&mut self, rng: &mut dyn RngCore) {
+    pub(crate) fn power_loss(&mut self, rng: &mut dyn Rng) {
         let pending = std::mem::take(&mut self.pending);
         let mut per_dir: BTreeMap<PathBuf, usize> = BTreeMap::new();
         for change in &pending {

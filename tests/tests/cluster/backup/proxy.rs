@@ -34,6 +34,7 @@ impl Proxy {
     pub(super) async fn start(server_port: u16, identity: &Pair) -> (Arc<Proxy>, String) {
         let chain = vec![CertificateDer::from_pem_file(&identity.cert).unwrap()];
         let key = PrivateKeyDer::from_pem_file(&identity.key).unwrap();
+        #[expect(deprecated, reason = "the provider of weir-tls")]
         let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
         let (tls, proxy) = (TlsAcceptor::from(Arc::new(config)), Arc::<Proxy>::default());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

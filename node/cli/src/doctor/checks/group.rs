@@ -126,7 +126,7 @@ impl Group {
                     .filter(|key| key.backlog > 0 && (key.key.is_none() || key.reason == "in-flight"));
                 busy.filter_map(|key| key.id.as_ref()?.parse::<EntryId>().ok()).min().max(Some(next))
             }
-            None => Some(next).filter(|_| keys.is_empty() && (!flow.indexing || flow.ready_keys > 0)),
+            None => (keys.is_empty() && (!flow.indexing || flow.ready_keys > 0)).then_some(next),
         })
     }
 

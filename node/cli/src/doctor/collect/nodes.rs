@@ -93,8 +93,8 @@ impl Inspector {
 async fn read(link: &mut Link, name: &str, info: Fact<Fields>) -> Node {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let settings = link.call::<Vec<Bytes>>("CONFIG GET *", &[]).await;
-    let settings =
-        settings.map(|list| list.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect());
+    let settings = settings
+        .map(|list| list.as_chunks::<2>().0.iter().map(|pair| (text(&pair[0]), text(&pair[1]))).collect());
     let slow_log = link.call::<Vec<Vec<Value>>>("SLOWLOG GET 128", &[]).await;
     let slow_log = slow_log.map(|entries| entries.into_iter().filter_map(slow_command).collect());
     Node { name: name.to_owned(), info, settings, slow_log }

@@ -309,7 +309,9 @@ fn timer(row: Vec<Value>) -> Option<Timer> {
     };
     let fields = Vec::<Bytes>::from_value(fields).ok()?;
     let short_fields = fields
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .enumerate()
         .filter(|(_, pair)| pair.iter().all(|part| part.len() <= TIMER_FIELD_BYTES_MAX))
         .take(TIMER_FIELDS_MAX)
@@ -336,7 +338,7 @@ fn hold(mut repeat: BTreeMap<String, Value>) -> Option<Hold> {
 
 fn details(reply: Value) -> Fact<StreamDetails> {
     let setting = |wanted: &str| {
-        let mut pairs = reply.array().unwrap_or_default().chunks_exact(2);
+        let mut pairs = reply.array().unwrap_or_default().as_chunks::<2>().0.iter();
         pairs.find(|pair| pair[0].bytes().is_some_and(|name| name == wanted)).map(|pair| &pair[1])
     };
     let is_set = |name: &str| setting(name).is_some_and(|value| *value != Value::Int(0));

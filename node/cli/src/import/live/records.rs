@@ -48,7 +48,7 @@ impl Writer {
     }
 
     pub(super) fn put(&mut self, record: &Record) -> Result<()> {
-        let bytes = postcard::to_allocvec(record)?;
+        let bytes = postcard::to_vec(record)?;
         self.0
             .write_all(&(bytes.len() as u64).to_le_bytes())
             .and_then(|()| self.0.write_all(&bytes))

@@ -275,7 +275,12 @@ impl std::error::Error for Refusal {}
 /// The named values of an array such as a reply to XINFO.
 pub(super) fn field<'a>(pairs: &'a Value, name: &str) -> Option<&'a Value> {
     let Value::Array(pairs) = pairs else { return None };
-    pairs.chunks_exact(2).find(|pair| pair[0].bytes().is_some_and(|bytes| bytes == name)).map(|pair| &pair[1])
+    pairs
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .find(|pair| pair[0].bytes().is_some_and(|bytes| bytes == name))
+        .map(|pair| &pair[1])
 }
 
 fn tls_error(address: &str, error: &weir_tls::Error) -> anyhow::Error {

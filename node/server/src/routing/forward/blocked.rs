@@ -35,8 +35,9 @@ impl Forwarder {
     }
 
     /// Serves [`Rpc::Blocked`].
-    pub(crate) fn serve_blocked(&self, request: &[u8]) -> postcard::Result<Bytes> {
-        postcard::to_allocvec(&self.blocked_here(postcard::from_bytes(request)?)).map(Bytes::from)
+    pub(crate) fn serve_blocked(&self, request: &[u8]) -> Result<Bytes, weir_cluster::DecodeError> {
+        let blocked = self.blocked_here(postcard::from_bytes(request)?);
+        Ok(postcard::to_vec(&blocked).expect("plain data always encodes").into())
     }
 
     fn leader_of(&self, slot: Slot) -> Option<NodeId> {
@@ -52,7 +53,7 @@ impl Forwarder {
         if leader == self.router.topology.view().me {
             return self.blocked_here(waiters);
         }
-        let Ok(request) = postcard::to_allocvec(&waiters) else { return Vec::new() };
+        let Ok(request) = postcard::to_vec(&waiters) else { return Vec::new() };
         let peers = &self.router.peers;
         let limit = REPLY_TIMEOUT + peers.extra_latency();
         match timeout!(limit, peers.call_work(leader, Rpc::Blocked.number(), request.into(), limit)).await {

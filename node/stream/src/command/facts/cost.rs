@@ -3,7 +3,6 @@
 use super::Element;
 use crate::command::fragment::Fragment;
 use crate::command::{Command, Cost, LoadStep, ReadyAnswer, StandbyStep, Transfer};
-use postcard::ser_flavors::Size;
 
 /// The weight of a command apart from its arguments.
 pub(super) const FIXED_BYTES: usize = 64;
@@ -15,7 +14,7 @@ impl Command {
         self.walk(&mut |element, context| {
             let own = match element {
                 Element::Command(command) => command.own_cost(),
-                Element::Query(query) => match postcard::serialize_with_flavor(query, Size::default()) {
+                Element::Query(query) => match postcard::serialized_size(query) {
                     Ok(bytes) => Cost::plain(FIXED_BYTES + bytes),
                     Err(error) => unreachable!("a query always encodes: {error}"),
                 },

@@ -237,7 +237,7 @@ impl Stream {
         mut change: impl FnMut(&EntryStore, &mut Group),
     ) {
         let selected = self.groups_in(names).filter(|(_, group)| select(group)).map(|(name, _)| name.clone());
-        for name in SmallVec::<[Bytes; 2]>::from_iter(selected) {
+        for name in SmallVec::<Bytes, 2>::from_iter(selected) {
             self.change_group(&name, &mut change);
         }
     }

@@ -26,7 +26,7 @@ impl Stream {
             return self.trim(unit, trim, refs, settings);
         }
         let with_policy = self.groups.iter().filter(|(_, group)| group.policy().is_some());
-        let at_risk = SmallVec::<[_; 2]>::from_iter(with_policy.filter_map(|(name, group)| {
+        let at_risk = SmallVec::<_, 2>::from_iter(with_policy.filter_map(|(name, group)| {
             let passed = count_through(entries, group.last_delivered_id, trim.to);
             (passed.is_some() || group.queued() > 0).then(|| (name.clone(), passed))
         }));

@@ -328,7 +328,7 @@ impl Progress<'_> {
         }
         let Some(start) = group.last_delivered_id.next() else { return };
         let payloads = self.payloads;
-        let mut ids = SmallVec::<[EntryId; 8]>::new();
+        let mut ids = SmallVec::<EntryId, 8>::new();
         entries.walk(start, EntryId::MAX, |entry| {
             let id = entry.id();
             // After XGROUP SETID, the cursor can pass an entry that the group holds as a replay.

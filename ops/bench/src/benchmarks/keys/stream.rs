@@ -86,6 +86,6 @@ pub(super) fn items(reply: &Value) -> Result<&[Value]> {
 }
 
 pub(super) fn field<'a>(reply: &'a Value, name: &str) -> Result<&'a Value> {
-    let pair = items(reply)?.chunks_exact(2).find(|pair| show(&pair[0]) == name);
+    let pair = items(reply)?.as_chunks::<2>().0.iter().find(|pair| show(&pair[0]) == name);
     Ok(&pair.with_context(|| format!("the reply has no {name}"))?[1])
 }

@@ -127,7 +127,7 @@ impl Injector {
         {
             schedule.note_struck(stream);
             // Its reply has already been lost together with another.
-            return Some(chosen).filter(|_| !is_retry);
+            return (!is_retry).then_some(chosen);
         }
         if is_retry { None } else { schedule.next(point, now) }
     }

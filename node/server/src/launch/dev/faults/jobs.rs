@@ -135,7 +135,11 @@ async fn last_error(connection: &mut Connection<DuplexStream>, db: u8, key: &Nam
     let fields =
         letters.items().first().and_then(|letter| letter.items().get(1)).map_or(&[][..], Value::items);
     let value = |name: &str| {
-        let pair = fields.chunks_exact(2).rfind(|pair| pair[0].bytes().is_some_and(|field| field == name))?;
+        let pair = fields
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .rfind(|pair| pair[0].bytes().is_some_and(|field| field == name))?;
         pair[1].bytes().and_then(|value| value.split(|byte| *byte == b'\n').next()).map(Name::from)
     };
     Ok(value("dead-error").or_else(|| value("dead-reason")).unwrap_or_default())

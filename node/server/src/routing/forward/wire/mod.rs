@@ -19,19 +19,13 @@ const VERSION: u8 = 1;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
     // Measure the size first. A growing vector would copy a large value again, and reserve twice its size.
-    let encoded =
-        postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).and_then(|len| {
-            in_place_if_large(len, || {
-                let mut bytes = vec![0; 1 + len];
-                bytes[0] = VERSION;
-                postcard::to_slice(value, &mut bytes[1..])?;
-                Ok(bytes)
-            })
-        });
-    match encoded {
-        Ok(bytes) => bytes.into(),
-        Err(e) => unreachable!("plain data always encodes: {e}"),
-    }
+    let len = postcard::serialized_size(value).expect("plain data always encodes");
+    in_place_if_large(len, || {
+        let mut bytes = vec![0; 1 + len];
+        bytes[0] = VERSION;
+        postcard::to_slice(value, &mut bytes[1..]).expect("the buffer has the measured size");
+        bytes.into()
+    })
 }
 
 pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, ForwardError> {

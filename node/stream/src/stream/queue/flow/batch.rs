@@ -130,7 +130,7 @@ impl Flow {
             return;
         }
         ids.iter().for_each(|id| self.end_grace(*id));
-        let mut taken = SmallVec::<[(EntryId, Tag); 1]>::with_capacity(ids.len());
+        let mut taken = SmallVec::<(EntryId, Tag), 1>::with_capacity(ids.len());
         let takes = |id: &EntryId, [ms, seq, tag]: Tuple| {
             let tag = Tag::decode(tag).filter(|tag| EntryId::new(ms, seq) == *id && tag.stage != Stage::Dead);
             tag.inspect(|tag| taken.push((*id, *tag))).is_some()

@@ -47,7 +47,7 @@ impl Errors {
     pub(super) fn set_within(&mut self, id: EntryId, text: &[u8], quota: &Quota) {
         self.set(id, None);
         let fits = |text: &&[u8]| !text.is_empty() && self.bytes + cost(text) <= quota.error_bytes_max;
-        let whole = Some(text).filter(|_| self.long_count() < quota.long_errors_max);
+        let whole = (self.long_count() < quota.long_errors_max).then_some(text);
         self.set(id, whole.into_iter().chain([first_line(text)]).find(fits));
     }
 

@@ -323,7 +323,7 @@ pub(crate) fn merged_notes(old: &[u8], new: &[Note]) -> Option<Vec<u8>> {
     }
     let mut notes = BTreeMap::new();
     notes.extend(pairs(old).chain(new.iter().map(|(name, value)| (&name[..], &value[..]))));
-    let all = SmallVec::<[&[u8]; 8]>::from_iter(notes.into_iter().flat_map(|(name, value)| [name, value]));
+    let all = SmallVec::<&[u8], 8>::from_iter(notes.into_iter().flat_map(|(name, value)| [name, value]));
     let bytes: usize = all.iter().map(|one| one.len()).sum();
     (all.len() <= 2 * NOTES_MAX && bytes <= NOTE_BYTES_MAX).then(|| packed(&all))
 }

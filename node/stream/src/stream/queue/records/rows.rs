@@ -17,7 +17,7 @@ const HEADER: u64 = 0;
 fn encode(prefix: &[u8], head: &impl Serialize, text: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(64 + text.len());
     out.extend_from_slice(prefix);
-    let mut out = postcard::to_extend(head, out).expect("numbers can be encoded");
+    postcard::to_extend(head, &mut out).expect("numbers can be encoded");
     out.extend_from_slice(text);
     out.into()
 }

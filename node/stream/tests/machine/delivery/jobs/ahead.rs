@@ -157,5 +157,5 @@ fn the_take_and_the_link_have_fixed_bytes_and_need_level_9() {
     assert_eq!(&bytes[..], b"\x13\x05\x01\x39\x01g\x01c\x01\x06\0\x01\x01s\0\0\0\0\x01\x01\x02\x03");
     assert!(Batch::is_readable_at(&bytes, 9) && !Batch::is_readable_at(&bytes, 8));
     let link = JobRow::Follows(id("7-8"), Some(id("5-6")));
-    assert_eq!(postcard::to_allocvec(&link).unwrap(), [11, 7, 8, 1, 5, 6]);
+    assert_eq!(postcard::to_vec(&link).unwrap(), [11, 7, 8, 1, 5, 6]);
 }

@@ -125,6 +125,6 @@ fn the_stored_rows_have_fixed_bytes() {
         (JobRow::Settled([36, 7, 8], true), &[5, 36, 7, 8, 1]),
         (JobRow::Expiry([99, 36, 0], false), &[6, 99, 36, 0, 0]),
     ] {
-        assert_eq!(postcard::to_allocvec(&row).unwrap(), expected, "{row:?}");
+        assert_eq!(postcard::to_vec(&row).unwrap(), expected, "{row:?}");
     }
 }
