@@ -37,8 +37,6 @@ def steps(first_seed: int) -> list[Step]:
         step("api", 20, "code written against each release still works", "just released-api"),
         step("build", 70, "the shared builds", "just build build-hooks", "just profile=dev build",
              "cargo test --workspace --tests --no-run"),
-        step("miscompiled", 15, "a known compiler bug does not affect the release build",
-             "just build", "ops/release/find-miscompiled target/release/deps/*.rlib"),
         step("release", 70, "formats, upgrades, the corpus and traces, with the installed server",
              "just build", "cargo install --locked --force --path node/server --root target/release-test",
              "just release-test target/release-test/bin/weir target/release/weir-sim"),

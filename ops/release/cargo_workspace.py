@@ -38,18 +38,6 @@ def read_workspace() -> Workspace:
     return Workspace(crates, Path(metadata["target_directory"]))
 
 
-def llvm_tools() -> Path:
-    """Returns a directory with the tools of rustc's LLVM version: rustup's llvm-tools, or else those of conda-forge."""
-    libraries = subprocess.check_output(["rustc", "--print=target-libdir"], cwd=ROOT, text=True).strip()
-    bundled = Path(libraries).with_name("bin")
-    if (bundled / "llvm-profdata").exists():
-        return bundled
-    installed = subprocess.run([ROOT / "ops/conda-install", "llvm-tools"], stdout=subprocess.PIPE, text=True, check=False)
-    if installed.returncode:
-        sys.exit("found no tools for rustc's version of LLVM; run `rustup component add llvm-tools`")
-    return Path(installed.stdout.strip())
-
-
 def path_dependency(name: str, directory: Path) -> str:
     """Returns a line for a dependency table of Cargo.toml."""
     return f"{name} = {{ path = {json.dumps(str(directory), ensure_ascii=False)} }}"
