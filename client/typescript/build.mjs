@@ -25,7 +25,7 @@ const constants = scripts.map((file) => {
 const thread = await build({
   entryPoints: ["src/rescue-thread.ts"],
   platform: "node",
-  target: "node20",
+  target: "node26",
   bundle: true,
   packages: "external",
   write: false,
@@ -38,7 +38,7 @@ execSync("node node_modules/typescript/bin/tsc --declarationDir dist/cjs", { std
 for (const name of ENTRY_POINTS) writeFileSync(`dist/${name}.d.ts`, `export * from "./cjs/${name}.js";\n`);
 
 // The first pass only lists what the entry points import. Executable modules have a top-level await, and stay as they are.
-const common = { platform: "node", target: "node20", outdir: "dist/cjs" };
+const common = { platform: "node", target: "node26", outdir: "dist/cjs" };
 const entryPoints = ENTRY_POINTS.map((name) => `dist/${name}.js`);
 const { metafile } = await build({
   ...common,

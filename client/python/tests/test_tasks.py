@@ -14,7 +14,7 @@ from weir_queue._admission import unknown_delay_ms
 from weir_queue._arguments import Arguments
 
 
-def bill(order: "Order", prices: dict[int, Decimal], note: object = None, **ids: UUID) -> None: ...
+def bill(order: Order, prices: dict[int, Decimal], note: object = None, **ids: UUID) -> None: ...
 
 
 class Order(BaseModel, strict=True):

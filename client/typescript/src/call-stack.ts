@@ -1,8 +1,7 @@
 /**
  * Finds out whether a handler is waiting for the current call.
  *
- * This reads V8's async stack trace, which costs nothing until then. Before Node 24, an AsyncLocalStorage would slow
- * down every promise of a worker's process.
+ * This reads V8's async stack trace, which costs nothing until then.
  */
 
 import { setImmediate as nextTurn } from "node:timers/promises";

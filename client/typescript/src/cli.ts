@@ -63,7 +63,7 @@ async function load(file: string): Promise<void> {
     await import(pathToFileURL(file).href);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== "ERR_UNKNOWN_FILE_EXTENSION") throw error;
-    fail(2, `Node ${process.version} cannot load ${inspect(file)}; compile it, or use Node 22.18 or later`);
+    fail(2, `Node cannot load ${inspect(file)}; compile it to JavaScript`);
   }
 }
 

@@ -1,4 +1,4 @@
-"""Runs the tests of django_project, which uses `django.tasks`. Django 6 needs Python 3.12, so it has its own environment."""
+"""Runs the tests of django_project, which uses `django.tasks`. Each version of Django has its own environment."""
 
 import subprocess
 import sys
@@ -41,12 +41,9 @@ Queue(URL, "default").submit({}, name="os.getpid")
 
 def install(directory, *packages):
     """Returns the directory with the programs of a new environment."""
-    base = sys.executable
-    if sys.version_info < (3, 12):
-        base = subprocess.check_output([ROOT / "ops/conda-install", "python"], text=True).strip() + "/python"
-    subprocess.run([base, "-m", "venv", "--without-pip", directory / "venv"], check=True)
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory / "venv"], check=True)
     programs = directory / "venv/bin"
-    pip = [base, "-m", "pip", f"--python={programs / 'python'}", "install", "--quiet", "--no-compile"]
+    pip = [sys.executable, "-m", "pip", f"--python={programs / 'python'}", "install", "--quiet", "--no-compile"]
     subprocess.run([*pip, ROOT / "client/python", *packages], check=True)
     return programs
 
@@ -54,8 +51,7 @@ def install(directory, *packages):
 @pytest.mark.parametrize(("django", "flags"), [("6.0.*", []), ("6.1.*", ["--processes=2", "--start-method=spawn"])])
 def test_a_project_needs_only_a_setting(app, url, tmp_path, django, flags):
     programs = install(tmp_path, f"django=={django}")
-    if subprocess.check_output([programs / "python", "-c", "import sys; print(sys.version_info >= (3, 14))"]).startswith(b"True"):
-        subprocess.run([programs / "python", "-c", FORWARD_ANNOTATIONS], check=True)
+    subprocess.run([programs / "python", "-c", FORWARD_ANNOTATIONS], check=True)
 
     variables = {"PYTHONPATH": str(HERE / "django_project"), "WEIR_URL": url}
     worker = app.spawn([programs / "weir-queue", "--django=shop.settings", *flags], **variables)

@@ -93,7 +93,7 @@ class Returns:
 
         try:
             return Codec.of(f"{self.task}: the result", signature_of(self.function).return_annotation, self.function)
-        except (NameError, pydantic.PydanticUserError):
+        except NameError, pydantic.PydanticUserError:
             return None
 
     def dump(self, value: object) -> tuple[bytes, bytes | None]:

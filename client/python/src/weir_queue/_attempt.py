@@ -49,7 +49,7 @@ class Result(NamedTuple):
         }
         return [self.action, *(word for name, value in options.items() if value is not None for word in (name, value))]
 
-    def below_level_10(self) -> "Result":
+    def below_level_10(self) -> Result:
         return Result(self.action, self.error, self.delay_ms)
 
 
@@ -112,10 +112,10 @@ class Attempt:
     turn: int = 0
     started_at: float = 0
     """When it left the buffer."""
-    previous: "Attempt | None" = None
-    follower: "Attempt | None" = None
+    previous: Attempt | None = None
+    follower: Attempt | None = None
     """With `previous`, its unsettled neighbours in a run."""
-    batch: "Sequence[Attempt]" = ()
+    batch: Sequence[Attempt] = ()
 
     @property
     def together(self) -> int:
@@ -123,16 +123,16 @@ class Attempt:
         return int(self.job._reply.get("together", 1))
 
     @property
-    def members(self) -> "Sequence[Attempt]":
+    def members(self) -> Sequence[Attempt]:
         """The attempts that share one call of the handler."""
         return self.batch or (self,)
 
     @property
-    def lead(self) -> "Attempt":
+    def lead(self) -> Attempt:
         """The attempt by which an executor knows that call."""
         return (self.batch or (self,))[0]
 
-    def followers(self) -> "Iterator[Attempt]":
+    def followers(self) -> Iterator[Attempt]:
         attempt = self.follower
         while attempt:
             yield attempt

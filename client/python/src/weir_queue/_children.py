@@ -97,7 +97,7 @@ class Children:
             while not child.pipe.poll(WARN_EVERY_SECONDS):
                 log.warning("%s: the child process %d has not finished on_start yet", self.definition.title, child.pid)
             error = child.pipe.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             steps = "the program's imports and on_start" if self.definition.start_method == "spawn" else "on_start"
             error = f"check {steps}: it {describe_exit(self.forks.end(child))}"
         if error:
@@ -169,7 +169,7 @@ def hand_over(child: Child, attempt: Attempt) -> bool:
         jobs = [each.job._reply for each in attempt.members]
         child.pipe.send(Request(jobs, attempt.job.is_last_attempt, attempt.span.export()))
         receive(child, attempt)
-    except (EOFError, OSError):
+    except EOFError, OSError:
         return False
     return True
 
@@ -178,7 +178,7 @@ def await_reply(child: Child, attempt: Attempt) -> Reply | None:
     """Returns None if the child has crashed, or the attempt was cancelled."""
     try:
         return receive(child, attempt)
-    except (EOFError, OSError):
+    except EOFError, OSError:
         return None
 
 

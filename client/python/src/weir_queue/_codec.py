@@ -1,8 +1,8 @@
 """Converts an argument or a result to JSON and back, according to its annotation. It arrives equal, or a warning says so."""
 
+import annotationlib
 import inspect
 import json
-import sys
 import types
 import typing
 from collections.abc import Callable
@@ -32,7 +32,7 @@ class Codec:
         self.warned: set[str] = set()
 
     @classmethod
-    def of(cls, title: str, annotation: object, function: Callable[..., object]) -> "Codec | None":
+    def of(cls, title: str, annotation: object, function: Callable[..., object]) -> Codec | None:
         """Returns None if the value must be JSON as it is. This evaluates only one annotation of the function."""
         if annotation is inspect.Signature.empty:
             return None
@@ -82,9 +82,5 @@ class Codec:
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    """An annotation may name a class that is defined later. From Python 3.14 on, that needs no quotes."""
-    if sys.version_info >= (3, 14):
-        import annotationlib
-
-        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
-    return inspect.signature(function)
+    """An annotation may name a class that is defined later."""
+    return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)

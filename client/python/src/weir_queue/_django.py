@@ -87,7 +87,7 @@ def clean_up(may_keep: bool) -> None:
             continue
         try:
             connection.close_if_unusable_or_obsolete()
-        except (sys.modules["django.db"].Error, NotImplementedError):
+        except sys.modules["django.db"].Error, NotImplementedError:
             discard(connection)
     sys.modules["django.db"].reset_queries()
     if close_caches := getattr(sys.modules.get("django.core.cache"), "close_caches", None):

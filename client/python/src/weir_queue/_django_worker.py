@@ -90,7 +90,7 @@ def fits(task: "Task[..., Any]", args: Any, kwargs: Any) -> bool:
     """Whether the task has a parameter for each argument."""
     try:
         signature_of(task.func).bind_partial(*[None] * task.takes_context, *args, **kwargs)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True
 

@@ -4,21 +4,14 @@ import hashlib
 import secrets
 from collections.abc import Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypedDict, Unpack
+from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar, Unpack
 
 from ._connection import Argument, Command
 from ._json import compress_repairs, encode_data, encode_json
 from ._tracing import current_context
 from ._units import COUNT_MAX, Duration, check_names, due_time, integer, label, milliseconds
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeVar
-
-    T = TypeVar("T", default=Any)
-else:
-    from typing import TypeVar
-
-    T = TypeVar("T")
+T = TypeVar("T", default=Any)
 
 BYTES_MAX = 8 << 20
 DEFAULT_GROUP = "workers"

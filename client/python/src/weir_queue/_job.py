@@ -54,7 +54,7 @@ class RetryAfter(Exception):
         try:
             header = (value or "").strip()
             seconds = int(header) if header.isdecimal() else http_time(header) - time.time()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return cls(default)
         return cls(f"{min(max(math.ceil(seconds), 1), 86_400)}s")
 

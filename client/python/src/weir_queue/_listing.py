@@ -89,6 +89,6 @@ def decode_listed(row: dict[str, Any]) -> dict[str, Any]:
     fields = decode_row(row["fields"])
     try:
         data = json.loads(fields.get("data", "null"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         data = None
     return {"id": row["id"], "name": fields.get("name"), "key": fields.get("key"), "data": data, "fields": fields}

@@ -76,7 +76,7 @@ class Handler:
     def prepare(self) -> None:
         """Runs when the worker starts."""
 
-    def check(self, definition: "Definition") -> None:
+    def check(self, definition: Definition) -> None:
         """Raises an error if the handler cannot work with these options or middleware."""
 
     def lacks(self, job: Job[Any]) -> str | None:

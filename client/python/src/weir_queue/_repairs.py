@@ -25,7 +25,7 @@ SECRET_ADVICE = "pass a reference to it, or give the field a serializer that ret
 
 
 class Repairs:
-    def __init__(self, adapter: "TypeAdapter[Any]") -> None:
+    def __init__(self, adapter: TypeAdapter[Any]) -> None:
         self.classes = {name_of(each): each for each in classes_in(adapter.core_schema)}
         """A job can name no other class than those in the annotation."""
         self.uses_enum_values = False
@@ -65,7 +65,7 @@ class Repairs:
             if isinstance(sent, dict) and any(map(self._differ_in_class, sent, got)):
                 yield [path, "changed"]
 
-    def _inside(self, value: Any) -> "Repairs":
+    def _inside(self, value: Any) -> Repairs:
         """Containers and plain dataclasses follow the setting of the model that holds them."""
         config = value.model_config if isinstance(value, BaseModel) else getattr(value, "__pydantic_config__", None)
         if config is None or bool(config.get("use_enum_values")) == self.uses_enum_values:
@@ -155,7 +155,7 @@ class Withheld:
 
 
 @functools.cache
-def adapter_of(record: Any) -> "TypeAdapter[Any]":
+def adapter_of(record: Any) -> TypeAdapter[Any]:
     return TypeAdapter(record)
 
 

@@ -25,7 +25,7 @@ class Submission(NamedTuple):
     has_group: bool
     """Whether its group was given. Otherwise the command has the default."""
 
-    def in_group(self, group: str) -> "Submission":
+    def in_group(self, group: str) -> Submission:
         return self._replace(command=[*self.command[:2], group, *self.command[3:]], has_group=True)
 
 

@@ -50,7 +50,7 @@ class TaskHandler(Handler):
     def lacks(self, job: Job[Any]) -> str | None:
         try:
             job._decode()
-        except (Fatal, RecursionError):
+        except Fatal, RecursionError:
             return None  # The attempt fails with this error.
         unknown = self.arguments.unknown(job.data)
         return f"{job.name} with the argument {unknown[0]!r:.100}" if unknown else None
@@ -104,7 +104,7 @@ class Task(BaseTask[P, R]):
         return cast(str, self._queue.add(self.new_job(*args, **kwargs).data, **self._options))
 
     @overload
-    def submit(self: "Task[P, Coroutine[Any, Any, V]]", /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[V]: ...
+    def submit(self: Task[P, Coroutine[Any, Any, V]], /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[V]: ...
     @overload
     def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]: ...
     def submit(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -125,7 +125,7 @@ class AsyncTask(BaseTask[P, R]):
 
     @overload
     async def submit(
-        self: "AsyncTask[P, Coroutine[Any, Any, V]]", /, *args: P.args, **kwargs: P.kwargs
+        self: AsyncTask[P, Coroutine[Any, Any, V]], /, *args: P.args, **kwargs: P.kwargs
     ) -> AsyncJobHandle[V]: ...
     @overload
     async def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R]: ...

@@ -46,8 +46,8 @@ def producer_span(operation: str, queue: str) -> Iterator[list[str]]:
 class AttemptSpan:
     """It ends when the server has the result, so it covers the commit, and does not wait for a handler that hangs."""
 
-    span: "trace.Span | None" = None
-    inner: "context.Context | None" = None
+    span: trace.Span | None = None
+    inner: context.Context | None = None
 
     def start(self, queue: str, group: str, job_id: str, fields: Mapping[str, str]) -> None:
         if not tracer:
