@@ -8,11 +8,11 @@ use std::process::Command;
 /// What the engine may depend on, directly or not. Everything here is `no_std` as used, or runs at build time.
 const ALLOWED: &[&str] = &[
     "bytes",
-    "cobs",
     "crc",
     "crc-catalog",
     "crc16",
     "postcard",
+    "postcard-core",
     "proc-macro2",
     "quote",
     "serde",
@@ -21,8 +21,6 @@ const ALLOWED: &[&str] = &[
     "siphasher",
     "smallvec",
     "syn",
-    "thiserror",
-    "thiserror-impl",
     "triomphe",
     "twox-hash",
     "unicode-ident",
