@@ -67,6 +67,37 @@ const SET_IN_SCRIPT: &str = "EVAL \"return redis.call('SET', KEYS[1], 'v')\" 1 @
 const FILL: &str = "SETRANGE @big 2000000 x";
 
 #[tokio::test]
+async fn a_full_node_sends_cluster_clients_to_the_leader() {
+    const FLAGGED_SCRIPT: &str = "EVAL \"#!lua\\nreturn redis.call('SET', KEYS[1], 'v')\" 1 @k";
+    let mut cluster = start(3, "").await;
+    let tag = format!("{{{}}}", key_led_by(&cluster, 0).await);
+    let (mut leader, mut follower) = (connect(&cluster, 0).await, connect(&cluster, 1).await);
+    assert_eq!(pipeline(&mut leader, &tag, FILL).await, "2000001");
+    assert_eq!(ask(&mut follower, "CONFIG SET maxmemory 1mb").await, "OK");
+    let own = format!("{{{}}}", key_led_by(&cluster, 1).await);
+    wait_until("the node is full", async || {
+        pipeline(&mut follower, &own, "SET @k v").await.starts_with("-OOM")
+    })
+    .await;
+
+    for command in ["SET @k v", "XADD @s * a 1", SET_IN_SCRIPT, FLAGGED_SCRIPT] {
+        assert_has(&pipeline(&mut follower, &tag, command).await, "-MOVED");
+        assert!(!pipeline(&mut leader, &tag, command).await.starts_with('-'), "{command}");
+    }
+
+    // Once the node is cut off, its clients must also look for another.
+    cluster.kill(0).await.unwrap();
+    cluster.kill(2).await.unwrap();
+    wait_until("no leader is known", async || {
+        pipeline(&mut follower, &tag, "DEL @k").await.starts_with("-CLUSTERDOWN")
+    })
+    .await;
+    for commands in ["SET @k v", FLAGGED_SCRIPT, "MULTI; SET @k v; EXEC"] {
+        assert_has(&pipeline(&mut follower, &tag, commands).await, "-CLUSTERDOWN");
+    }
+}
+
+#[tokio::test]
 async fn a_forwarded_script_can_use_memory_that_another_shard_has_freed() {
     let cluster = start(3, &format!("{PLAIN} --maxmemory 1mb")).await;
     let (freed, written) = (key_led_by(&cluster, 0).await, key_led_by(&cluster, 1).await);

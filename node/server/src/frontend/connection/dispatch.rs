@@ -82,7 +82,8 @@ impl Connection {
             return self.queue_or_hold(command);
         }
         if self.session.client.is_dismissed() && !is_about_connection(&command.request) {
-            return self.refuse_while_dismissed(&command);
+            // If new commands waited for a leader, the connection of a busy client would never close.
+            return self.refuse_without_leader(&command);
         }
         if matches!(command.request, Request::Write(_, Some(_)))
             && !self.takers.admit(&self.node, &self.session.client)
@@ -97,6 +98,9 @@ impl Connection {
             && !self.script_lookup.must_wait(&self.node, &self.session, &command.request)
             && !self.memory.must_wait(&self.node, &self.session, &self.input, &self.pipeline, &command)
         {
+            if self.memory.is_leaderless() {
+                return self.refuse_without_leader(&command);
+            }
             self.start_observed(command);
         } else if let Some(first_try) = self.without_blocking(&command) {
             self.start_observed(first_try);
@@ -162,9 +166,8 @@ impl Connection {
         self.reject(command.row.name, error(BEHIND_FAILED_WRITE));
     }
 
-    /// Replies CLUSTERDOWN on a connection that was asked to close as soon as it has nothing in flight. If new commands
-    /// waited for a leader instead, the connection of a busy client would never close.
-    fn refuse_while_dismissed(&mut self, command: &Prepared) {
+    /// Replies CLUSTERDOWN without waiting for a leader. EXEC also ends its transaction.
+    fn refuse_without_leader(&mut self, command: &Prepared) {
         if matches!(command.request, Request::Control(Control::Exec)) {
             transaction_state::end(&mut self.session);
         }

@@ -7,6 +7,9 @@
 //! `maxmemory` anyway, on a state that includes their writes. This node relies on that check if it implies its own.
 //!
 //! A guarded transaction is not checked here. It may use the reserve, which only its leader accounts for.
+//!
+//! On the cluster port, only the node that serves a slot replies OOM. A cluster client does not look for another node after
+//! that error, and a lagging follower may be full while the leader has room.
 
 use crate::frontend::connection::input::Input;
 use crate::frontend::connection::pipeline::Pipeline;
@@ -15,6 +18,7 @@ use crate::frontend::connection::pipeline::prepared::Prepared;
 use crate::frontend::connection::reach::one_shard;
 use crate::frontend::connection::transaction_state::has_scripts;
 use crate::node::Node;
+use crate::routing::router::Access;
 use crate::session::{Queued, Session};
 use bytes::Bytes;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -35,6 +39,8 @@ enum Check {
     AtLocalLeader,
     /// The node is above the limit, and the command may not add data.
     Exceeded,
+    /// The node is above the limit, and knows no leader for the command, which adds data.
+    Leaderless,
 }
 
 /// A wait until local followers have applied all acknowledged writes.
@@ -65,6 +71,12 @@ impl MemoryCheck {
         self.check == Check::Exceeded
     }
 
+    /// Whether the command that was checked last gets CLUSTERDOWN. If it waited for a leader, this node might become that
+    /// leader and run it unchecked.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        self.check == Check::Leaderless
+    }
+
     /// Whether `maxmemory` rejects the command that has just been checked.
     pub(crate) fn rejects(&self, row: &Row) -> bool {
         row.is(DENYOOM) && self.is_exceeded()
@@ -90,6 +102,10 @@ impl MemoryCheck {
             && node.shards.out_of_memory(&node.settings)
             && !self.may_be_commit(node, session, command)
             && !may_repeat_jobs(node, session, command);
+        if is_full && let Some(check) = check_for_other_leader(node, session, command) {
+            self.check = check;
+            return false;
+        }
         self.check = if is_full { check_on_full_node(node, session, command) } else { Check::Passed };
 
         let mut sorted_at = None;
@@ -183,6 +199,23 @@ fn may_repeat_jobs(node: &Node, session: &Session, command: &Prepared) -> bool {
         }
         _ => may_repeat(command.row, &command.args),
     }
+}
+
+/// The check for a command on the cluster port of a full node that does not lead its slot.
+fn check_for_other_leader(node: &Node, session: &Session, command: &Prepared) -> Option<Check> {
+    let is_exec = matches!(command.request, Request::Control(Control::Exec));
+    let slot = if is_exec { session.transaction.as_ref()?.slot } else { command.slot };
+    let slot = slot.filter(|_| !session.forwards)?;
+    if let Some(route) = node.router.route_now(slot, Access::Write) {
+        return route.is_err().then_some(Check::Passed);
+    }
+    let shard = node.topology.view().shard_of(slot).and_then(|shard| node.shards.get(shard.id));
+    let adds_data = match &command.request {
+        Request::Script(call) => call.text.source(node).is_ok_and(|source| source.needs_memory()),
+        _ if is_exec => session.queued().any(|(_, origin)| origin.row.is(DENYOOM)),
+        _ => true,
+    };
+    (adds_data && !shard.is_some_and(|shard| shard.serving())).then_some(Check::Leaderless)
 }
 
 /// The check for a command that may need memory, while this node is above `maxmemory`.
