@@ -2,7 +2,7 @@
 
 const used = new WeakSet<AbortSignal>();
 
-/** Whatever waits for a signal or passes it on, including `AbortSignal.any`, reads or sets one of these. */
+/** Whatever waits for a signal or passes it on, apart from `AbortSignal.any`, reads or sets one of these. */
 const MEMBERS = ["aborted", "reason", "onabort", "throwIfAborted", "addEventListener"];
 
 function recording(name: string): PropertyDescriptor {
@@ -23,6 +23,22 @@ const RECORDING = Object.create(
   Object.fromEntries(MEMBERS.map((name) => [name, recording(name)])),
 ) as object;
 
+/** `AbortSignal.any` reads only Node's internal state of a signal, which is kept under symbols. */
+function recordInternalReads(signal: AbortSignal): void {
+  for (const symbol of Object.getOwnPropertySymbols(signal)) {
+    let value: unknown = Reflect.get(signal, symbol);
+    Object.defineProperty(signal, symbol, {
+      get: () => {
+        used.add(signal);
+        return value;
+      },
+      set: (next: unknown) => {
+        value = next;
+      },
+    });
+  }
+}
+
 export class WatchedController extends AbortController {
   /** Whether to record the uses of the signal. */
   recordsUse = false;
@@ -36,13 +52,20 @@ export class WatchedController extends AbortController {
 
   override abort(reason?: unknown): void {
     this.#isAborted = true;
+    // Aborting reads the signal's internal state too.
+    const wasUnused = this.#given !== undefined && !used.has(this.#given);
     super.abort(reason);
+    if (wasUnused) used.delete(this.signal);
   }
 
   /** The signal for the handler. */
   give(): AbortSignal {
     if (!this.recordsUse) return this.signal;
-    return (this.#given ??= Object.setPrototypeOf(this.signal, RECORDING) as AbortSignal);
+    if (this.#given === undefined) {
+      this.#given = Object.setPrototypeOf(this.signal, RECORDING) as AbortSignal;
+      recordInternalReads(this.#given);
+    }
+    return this.#given;
   }
 
   /** Whether the handler has used the signal, and that is aborted. */

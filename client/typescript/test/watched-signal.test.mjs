@@ -28,3 +28,12 @@ test("each way to watch a signal counts, and still works", async () => {
   ];
   for (const use of uses) assert.ok(await isSeenAfter(use), String(use));
 });
+
+test("a signal that is combined after its abort is seen", () => {
+  const controller = Object.assign(new WatchedController(), { recordsUse: true });
+  const signal = controller.give();
+  controller.abort("cancelled");
+  assert.equal(controller.mayHaveBeenSeen, false);
+  assert.equal(AbortSignal.any([signal]).reason, "cancelled");
+  assert.ok(controller.mayHaveBeenSeen);
+});
