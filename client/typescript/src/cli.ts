@@ -24,7 +24,7 @@ options:
 examples:
   weir-queue dist/hooks.js
   weir-queue mail.mjs billing.mjs --grace 2m
-  weir-queue hooks.ts --drain --json`;
+  weir-queue hooks.mts --drain --json`;
 
 const FLAGS = {
   drain: { type: "boolean" },
