@@ -29,6 +29,11 @@ def test_a_change_is_reported_once_with_its_path(value: object, change: str, cap
     assert [message.split(",")[0] for message in caplog.messages] == [f"q: data['order']['items'][*] {change}"]
 
 
+def test_changes_within_a_frozendict_are_reported(caplog: pytest.LogCaptureFixture) -> None:
+    encode_data("q", frozendict({1: (2,)}))
+    assert len(caplog.messages) == 2
+
+
 def test_ordinary_values_cause_no_warning(caplog: pytest.LogCaptureFixture) -> None:
     data = OrderedDict(a=[1, 2.5, None, True, "\ud800", {"7": []}])
     assert json.loads(encode_data("q", data)) == data

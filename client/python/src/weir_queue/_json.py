@@ -9,7 +9,7 @@ from typing import Any
 
 from ._connection import log
 
-CONTAINERS = (dict, list, tuple)
+CONTAINERS = (dict, frozendict, list, tuple)
 CHANGED = [[(), "changed"]]
 """The repairs of a value that differs in ways that are not recorded."""
 OMITTED = [[(), "omitted"]]
@@ -54,7 +54,7 @@ def changes(data: object, root: str = "data") -> Iterator[tuple[str, str]]:
     unvisited = [(root, data)]
     while unvisited:
         path, value = unvisited.pop()
-        if isinstance(value, dict):
+        if isinstance(value, dict | frozendict):
             for key, item in value.items():
                 if not (is_text := isinstance(key, str)):
                     yield path, f"has a key of type {type(key).__name__}, which arrives as a string; use string keys"
