@@ -246,16 +246,16 @@ impl Injector {
             self.undo.push((now + down, Undo::Start(node)));
             return None;
         }
-        let excuse = match self.excuses.get(&node) {
-            Some((excuse, _)) => Some(*excuse),
-            None if self.damaged.contains(&node) => Some(Excuse::Damaged),
-            None => None,
-        };
+        let excuse = self.excuses.get(&node).map(|(excuse, _)| *excuse);
         if let Some((_, Some(again))) = self.excuses.remove(&node) {
             self.coverage.count("failed sync", self.failing.remove(&node).unwrap_or("log sync"));
             self.undo.push((now + again, Undo::Start(node)));
         }
-        let judged = damaged_nodes_stop::check(&name, excuse, said);
+        let mut judged = damaged_nodes_stop::check(&name, excuse, said);
+        // After several faults, the node may name any of them.
+        if judged.is_err() && self.damaged.contains(&node) {
+            judged = damaged_nodes_stop::check(&name, Some(Excuse::Damaged), said);
+        }
         judged.err().map(|text| cluster.violation(damaged_nodes_stop::NAME, text))
     }
 
