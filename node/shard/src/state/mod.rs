@@ -11,6 +11,7 @@ pub(crate) mod holds;
 pub(crate) mod in_flight;
 mod last_calls;
 pub(crate) mod lineage;
+mod lock;
 mod node;
 pub(crate) mod planted_replies;
 mod proposals;
@@ -34,33 +35,30 @@ use crate::state::applied::Applied;
 use crate::state::fences::Fences;
 use crate::state::holds::Holds;
 use crate::state::lineage::Lineage;
+use crate::state::lock::{Guard, Lock};
 use crate::state::node::NodeContext;
 use crate::state::proposals::Proposals;
 use crate::state::receipts::Receipts;
 use crate::state::refused_fan_outs::RefusedFanOuts;
 use crate::state::seen::SeenTimes;
 use crate::state::status::Status;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, watch};
 use weir_cluster::clock::StampClock;
-use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_raft::{GroupStatus, NodeId};
 use weir_stream::{Budget, Garbage, Machine, MemoryLimit};
 
-/// How long a task waits for the state lock before it lets the runtime move its thread's other tasks to
-/// another thread.
-const LOCK_WAIT: Duration = Duration::from_millis(2);
 /// How often the background tasks check for timeouts and expired keys if nothing is due earlier.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
 /// The state that all tasks of one replica share.
 pub(crate) struct Core {
     /// The state machine and its blocked clients. One lock covers both, so that no client misses a wake-up (ADR 0005).
-    state: Mutex<State>,
+    state: Lock<State>,
     /// The batches that this replica has proposed and that have no outcome yet.
     pub(crate) proposals: Proposals,
     /// The writes that this node has forwarded to the leader and watches for in its own log.
@@ -128,7 +126,7 @@ pub(crate) struct State {
 /// A guard for the state lock. It records how long the lock was held, because all other work of the shard
 /// stalls for that time.
 pub(crate) struct StateGuard<'a> {
-    state: MutexGuard<'a, State>,
+    state: Guard<'a, State>,
     since: Instant,
     metrics: &'a ShardMetrics,
 }
@@ -162,7 +160,7 @@ impl Core {
         payloads: Arc<Payloads>,
     ) -> Self {
         Core {
-            state: Mutex::new(State {
+            state: Lock::new(State {
                 machine: Machine::new(),
                 lineage: Lineage::default(),
                 waiters: Waiters::new(waiters_max, payloads.cache.0.blocked_clients.clone()),
@@ -191,9 +189,7 @@ impl Core {
 
     /// Locks the state.
     pub(crate) fn lock(&self) -> StateGuard<'_> {
-        // A long command may be holding the lock. Waiting for it on a runtime thread would stall other shards
-        // and Raft's heartbeats.
-        let state = self.state.try_lock_for(LOCK_WAIT).unwrap_or_else(|| in_place(|| self.state.lock()));
+        let state = self.state.lock();
         StateGuard { state, since: Instant::now(), metrics: &self.metrics }
     }
 
