@@ -6,7 +6,7 @@ mod wrappers;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use weir_harness::connection::{Connection, show};
-use weir_harness::testing::{TestCluster, ask, ask_until, connect, metric, start};
+use weir_harness::testing::{TestCluster, ask, ask_until, assert_has, connect, key_led_by, metric, start};
 use weir_resp::{Value, encode_command};
 
 const MB: usize = 1 << 20;
@@ -246,6 +246,17 @@ async fn blocked_clients_that_disconnect_during_a_leader_pause_do_not_affect_oth
 async fn thousands_of_blocked_clients_that_disconnect_do_not_affect_others() {
     weir_harness::resources::require_open_files(5000);
     disconnect_during_a_pause(2000).await;
+}
+
+#[tokio::test]
+async fn at_the_limit_of_blocked_clients_a_node_redirects_or_asks_for_a_retry() {
+    let cluster = start(3, "--blocked-clients-max 1").await;
+    let (own, other) = (key_led_by(&cluster, 0).await, key_led_by(&cluster, 1).await);
+    let (mut blocked, mut client) = (connect(&cluster, 0).await, connect(&cluster, 0).await);
+    blocked.send_raw(format!("BLPOP {own} 0\r\n").as_bytes()).await.unwrap();
+    ask_until(&mut client, "INFO clients", |info| info.contains("blocked_clients:1")).await;
+    assert_has(&ask(&mut client, &format!("BLPOP {own} 0")).await, "-BUSY too many blocked clients");
+    assert_has(&ask(&mut client, &format!("BLPOP {other} 0")).await, "-MOVED");
 }
 
 #[tokio::test]

@@ -85,6 +85,8 @@ async fn a_full_node_sends_cluster_clients_to_the_leader() {
         assert!(!pipeline(&mut leader, &tag, command).await.starts_with('-'), "{command}");
     }
 
+    assert_eq!(pipeline(&mut follower, &own, "WATCH @k").await, "OK");
+
     // Once the node is cut off, its clients must also look for another.
     cluster.kill(0).await.unwrap();
     cluster.kill(2).await.unwrap();
@@ -95,6 +97,8 @@ async fn a_full_node_sends_cluster_clients_to_the_leader() {
     for commands in ["SET @k v", FLAGGED_SCRIPT, "MULTI; SET @k v; EXEC"] {
         assert_has(&pipeline(&mut follower, &tag, commands).await, "-CLUSTERDOWN");
     }
+    // That EXEC has also ended the WATCH of another slot.
+    assert_has(&pipeline(&mut follower, &tag, "WATCH @k").await, "-CLUSTERDOWN");
 }
 
 #[tokio::test]

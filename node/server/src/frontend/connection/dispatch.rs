@@ -24,6 +24,7 @@ use crate::handlers::{all_nodes, client, dispatch, sessions};
 use crate::node::Node;
 use crate::routing::forward::lane::failures::BEHIND_FAILED_WRITE;
 use crate::routing::redirect::NO_LEADER;
+use crate::routing::router::Access;
 use crate::session::{Session, Transaction};
 use bytes::Bytes;
 use weir_command::errors::{OUT_OF_MEMORY, UNKNOWN};
@@ -170,9 +171,22 @@ impl Connection {
     fn refuse_without_leader(&mut self, command: &Prepared) {
         if matches!(command.request, Request::Control(Control::Exec)) {
             transaction_state::end(&mut self.session);
+            self.session.unwatch();
         }
         self.node.metrics.cluster_down.inc();
         self.reject(command.row.name, redirect_reply(&NO_LEADER, &self.session.client));
+    }
+
+    /// Refuses a command beyond `blocked-clients-max`. A cluster client is sent to the slot's leader instead, which may have room.
+    fn refuse_blocking(&mut self, row: &Row, slot: Option<Slot>) {
+        let route = slot
+            .filter(|_| !self.session.forwards)
+            .and_then(|slot| self.node.router.route_now(slot, Access::Write));
+        let reply = match route {
+            Some(Err(redirect)) => redirect_reply(&redirect, &self.session.client),
+            _ => error("BUSY too many blocked clients (blocked-clients-max)"),
+        };
+        self.reply(row.name, reply);
     }
 
     /// Adds `command` to the open transaction, or holds it back until its memory check has a result.
@@ -229,7 +243,7 @@ impl Connection {
         match request {
             Request::Ready(reply) => self.reply(row.name, reply),
             Request::Write(_, Some(_)) | Request::Read(_, Some(_)) if !self.may_block() => {
-                self.reply(row.name, error("ERR too many blocked clients (blocked-clients-max)"))
+                self.refuse_blocking(row, slot)
             }
             Request::Write(command, block) => {
                 let command = command.in_database(self.session.current_database());

@@ -8,7 +8,7 @@
 //!
 //! A guarded transaction is not checked here. It may use the reserve, which only its leader accounts for.
 //!
-//! On the cluster port, only the node that serves a slot replies OOM. A cluster client does not look for another node after
+//! On the cluster port, only the node that serves the declared keys replies OOM. A cluster client does not look for another node after
 //! that error, and a lagging follower may be full while the leader has room.
 
 use crate::frontend::connection::input::Input;
