@@ -6,9 +6,9 @@ pub(crate) enum CallError {
     #[error("unknown format version")]
     UnknownVersion,
     #[error("malformed request: {0}")]
-    MalformedRequest(weir_cluster::DecodeError),
+    MalformedRequest(weir_raft::Malformed),
     #[error("malformed reply: {0}")]
-    MalformedReply(weir_cluster::DecodeError),
+    MalformedReply(weir_raft::Malformed),
     /// The request names an archive that is not the one in this node's cluster map.
     #[error("this archive is not running")]
     NotRunning,

@@ -41,7 +41,7 @@ impl Request {
         let Some((&VERSION, request)) = payload.split_first() else {
             return Err(CallError::UnknownVersion);
         };
-        postcard::from_bytes(request).map_err(CallError::MalformedRequest)
+        postcard::from_bytes(request).map_err(|error| CallError::MalformedRequest(error.into()))
     }
 
     /// Calls another node.
@@ -61,5 +61,5 @@ pub(crate) fn encode_reply(reply: &impl Serialize) -> Bytes {
 }
 
 pub(crate) fn decode_reply<T: DeserializeOwned>(reply: Bytes) -> Result<T, CallError> {
-    postcard::from_bytes(&reply).map_err(CallError::MalformedReply)
+    postcard::from_bytes(&reply).map_err(|error| CallError::MalformedReply(error.into()))
 }

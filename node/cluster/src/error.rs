@@ -80,6 +80,3 @@ pub fn data_dir_error(path: &Path, what: &str, e: &io::Error) -> Error {
         _ => format!("{path} {what}: {e}"),
     })
 }
-
-/// Why postcard could not decode a slice of bytes.
-pub type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;

@@ -29,5 +29,5 @@ pub mod rpc;
 pub mod scripts;
 pub mod topology;
 
-pub use error::{DecodeError, Error};
+pub use error::Error;
 pub use ids::ShardId;

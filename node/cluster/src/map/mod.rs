@@ -329,9 +329,11 @@ impl MetaCommand {
 
     fn from_bytes(bytes: &[u8]) -> Result<MetaCommand, DecodeError> {
         let (version, body) = versioned(bytes)?;
-        let (mut command, rest) = postcard::take_from_bytes(body).map_err(DecodeError::Malformed)?;
+        let (mut command, rest) =
+            postcard::take_from_bytes(body).map_err(|error| DecodeError::Malformed(error.into()))?;
         if let (VERSION_PAIR_HISTORY, MetaCommand::ChangePairing(change)) = (version, &mut command) {
-            change.pairing.clock_start = postcard::from_bytes(rest).map_err(DecodeError::Malformed)?;
+            change.pairing.clock_start =
+                postcard::from_bytes(rest).map_err(|error| DecodeError::Malformed(error.into()))?;
         }
         Ok(command)
     }
@@ -389,7 +391,8 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
 fn map_from_bytes(bytes: &[u8]) -> Result<ClusterMap, DecodeError> {
     fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, DecodeError> {
         let value;
-        (value, *rest) = postcard::take_from_bytes(rest).map_err(DecodeError::Malformed)?;
+        (value, *rest) =
+            postcard::take_from_bytes(rest).map_err(|error| DecodeError::Malformed(error.into()))?;
         Ok(value)
     }
     let (version, mut rest) = versioned(bytes)?;
@@ -476,7 +479,7 @@ enum DecodeError {
     #[error("cluster map is unreadable: trailing bytes")]
     TrailingBytes,
     #[error("cluster map is unreadable: {0}")]
-    Malformed(crate::DecodeError),
+    Malformed(weir_raft::Malformed),
 }
 
 /// Applies the meta log. Publishes every new map.

@@ -16,7 +16,9 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
-        Some((&VERSION, rest)) => postcard::from_bytes(rest).map_err(DecodeError::Malformed),
+        Some((&VERSION, rest)) => {
+            postcard::from_bytes(rest).map_err(|error| DecodeError::Malformed(error.into()))
+        }
         Some((version, _)) => Err(DecodeError::UnknownVersion(*version)),
         None => Err(DecodeError::Empty),
     }
@@ -30,5 +32,5 @@ pub(crate) enum DecodeError {
     #[error("unknown format version {0}")]
     UnknownVersion(u8),
     #[error("malformed data: {0}")]
-    Malformed(weir_cluster::DecodeError),
+    Malformed(weir_raft::Malformed),
 }

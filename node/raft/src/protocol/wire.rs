@@ -62,7 +62,8 @@ pub(crate) fn to_bytes<T: Serialize>(value: &T) -> Bytes {
 }
 
 pub(crate) fn from_bytes<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    postcard::from_bytes(bytes).map_err(|error| DecodeError::Malformed(what, error.to_string()))
+    postcard::from_bytes(bytes)
+        .map_err(|error| DecodeError::Malformed(what, crate::Malformed::from(error).to_string()))
 }
 
 fn put_entry(payload: &Payload, out: &mut BytesMut) {

@@ -72,7 +72,7 @@ impl SnapshotFile {
             let (label, rest) = postcard::take_from_bytes(&info.meta)?;
             Ok((label, if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest)? }))
         };
-        let (label, list) = decode().map_err(|error: postcard::DeserializerError<_, _>| Error::Corrupt {
+        let (label, list) = decode().map_err(|error: crate::Malformed| Error::Corrupt {
             file: store.dir().to_owned(),
             offset: 0,
             what: format!("malformed snapshot label: {error}"),

@@ -20,6 +20,7 @@ use weir_cluster::topology::{
 };
 use weir_env::Env;
 use weir_env::time::{Instant, sleep};
+use weir_raft::Malformed;
 use weir_raft::{NodeId, Peers};
 use weir_shard::{ShardHandle, Shards};
 
@@ -49,7 +50,7 @@ const POLL: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 enum ExchangeError {
     #[error("bad announcement: {0}")]
-    Malformed(#[from] weir_cluster::DecodeError),
+    Malformed(#[from] Malformed),
     #[error(transparent)]
     Call(weir_raft::Error),
 }
@@ -128,13 +129,13 @@ impl Message {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, ExchangeError> {
-        fn optional<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Option<T>, &[u8]), ExchangeError> {
+        fn optional<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Option<T>, &[u8]), Malformed> {
             match bytes.is_empty() {
                 true => Ok((None, bytes)),
                 false => Ok(postcard::take_from_bytes(bytes).map(|(part, rest)| (Some(part), rest))?),
             }
         }
-        let (announcement, rest) = postcard::take_from_bytes(bytes)?;
+        let (announcement, rest) = postcard::take_from_bytes(bytes).map_err(Malformed::from)?;
         let (replicas, rest) = optional(rest)?;
         let (replica_ports, rest) = optional(rest)?;
         let (plain_ports, rest) = optional(rest)?;

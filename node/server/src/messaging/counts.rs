@@ -58,7 +58,7 @@ impl Publisher {
     }
 
     /// Serves [`Rpc::Subscriptions`].
-    pub(crate) async fn serve_counts(&self, request: &[u8]) -> Result<Bytes, weir_cluster::DecodeError> {
+    pub(crate) async fn serve_counts(&self, request: &[u8]) -> Result<Bytes, weir_raft::Malformed> {
         let (cursor, changes) = self.hub.changes.poll(postcard::from_bytes(request)?, POLL).await;
         let (is_complete, mut bytes) = (changes.is_none(), 0);
         let counts = changes.unwrap_or_else(|| {

@@ -110,7 +110,7 @@ impl Sources {
     }
 
     /// Serves [`Rpc::Changes`].
-    pub(crate) async fn serve(&self, request: &[u8]) -> Result<Bytes, weir_cluster::DecodeError> {
+    pub(crate) async fn serve(&self, request: &[u8]) -> Result<Bytes, weir_raft::Malformed> {
         let ((id, cursor), rest): ((ShardId, Cursor), _) = postcard::take_from_bytes(request)?;
         let readable = |change: Change| match change {
             Change::Flush(_) if rest.first() != Some(&READS_FLUSH) => Change::Everything,

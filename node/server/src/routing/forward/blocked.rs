@@ -35,7 +35,7 @@ impl Forwarder {
     }
 
     /// Serves [`Rpc::Blocked`].
-    pub(crate) fn serve_blocked(&self, request: &[u8]) -> Result<Bytes, weir_cluster::DecodeError> {
+    pub(crate) fn serve_blocked(&self, request: &[u8]) -> Result<Bytes, weir_raft::Malformed> {
         let blocked = self.blocked_here(postcard::from_bytes(request)?);
         Ok(postcard::to_vec(&blocked).expect("plain data always encodes").into())
     }

@@ -11,7 +11,7 @@ pub(crate) enum ForwardError {
     #[error("forwarded request has version {found}, this build reads {supported}")]
     Version { found: u8, supported: u8 },
     #[error("cannot decode forwarded commands: {0}")]
-    Malformed(weir_cluster::DecodeError),
+    Malformed(weir_raft::Malformed),
     /// A script was sent as a digest that this node has no text for. The caller then sends the text.
     #[error("{}", UNKNOWN_SCRIPT)]
     UnknownScript,

@@ -35,9 +35,8 @@ pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, Fo
 /// Decodes a value from the start of `bytes`, and also returns the bytes after it.
 fn decode_start<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<(T, &[u8]), ForwardError> {
     match bytes.split_first() {
-        Some((&VERSION, body)) => {
-            in_place_if_large(body.len(), || postcard::take_from_bytes(body)).map_err(ForwardError::Malformed)
-        }
+        Some((&VERSION, body)) => in_place_if_large(body.len(), || postcard::take_from_bytes(body))
+            .map_err(|error| ForwardError::Malformed(error.into())),
         Some((&found, _)) => Err(ForwardError::Version { found, supported: VERSION }),
         None => Err(ForwardError::Empty),
     }

@@ -239,8 +239,8 @@ impl<'a> Request<'a> {
         if rest.is_empty() {
             return Ok(request);
         }
-        let (mut tracking, rest) =
-            postcard::take_from_bytes::<Tracking>(rest).map_err(ForwardError::Malformed)?;
+        let (mut tracking, rest) = postcard::take_from_bytes::<Tracking>(rest)
+            .map_err(|error| ForwardError::Malformed(error.into()))?;
         // Versions before 0.1.4 neither send nor read this byte.
         tracking.lacks_replica = rest.first() == Some(&1);
         // The same holds for the rest and versions before 0.1.5.
@@ -248,7 +248,7 @@ impl<'a> Request<'a> {
             && !rest.is_empty()
         {
             let (session, seen_stalls): (Option<_>, _) =
-                postcard::from_bytes(rest).map_err(ForwardError::Malformed)?;
+                postcard::from_bytes(rest).map_err(|error| ForwardError::Malformed(error.into()))?;
             tracking.session =
                 session.map(|(id, term, migration)| SessionClaim { id: SessionId(id), term, migration });
             tracking.seen_stalls = seen_stalls;
