@@ -1,9 +1,6 @@
 //! Determines the newest addition to the log format that a command or query needs.
 //!
 //! A node checks the result against the cluster's format level before it proposes or forwards anything.
-//!
-//! The code accumulates the maximum in a variable, because LLVM 22 miscompiles a function that returns
-//! `recursive_call().max(x)`.
 
 use super::Element;
 use crate::command::{Command, Format, Op, Query};
