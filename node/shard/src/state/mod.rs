@@ -35,14 +35,14 @@ use crate::state::applied::Applied;
 use crate::state::fences::Fences;
 use crate::state::holds::Holds;
 use crate::state::lineage::Lineage;
-use crate::state::lock::{Guard, Lock};
+use crate::state::lock::Lock;
 use crate::state::node::NodeContext;
 use crate::state::proposals::Proposals;
 use crate::state::receipts::Receipts;
 use crate::state::refused_fan_outs::RefusedFanOuts;
 use crate::state::seen::SeenTimes;
 use crate::state::status::Status;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -126,7 +126,7 @@ pub(crate) struct State {
 /// A guard for the state lock. It records how long the lock was held, because all other work of the shard
 /// stalls for that time.
 pub(crate) struct StateGuard<'a> {
-    state: Guard<'a, State>,
+    state: MutexGuard<'a, State>,
     since: Instant,
     metrics: &'a ShardMetrics,
 }
