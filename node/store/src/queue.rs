@@ -403,6 +403,24 @@ impl Shared {
             stepped.await;
         }
     }
+
+    /// Waits until no append relies on a file that was provided for it, and holds back further appends until the result is
+    /// dropped. Spare files may then be removed or shortened.
+    pub(crate) async fn pause_appends(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        let turn = self.append_turn.lock().await;
+        loop {
+            let stepped = self.stepped.notified();
+            {
+                let mut queue = self.queue.lock();
+                if queue.provided_bytes == 0 || !matches!(queue.gate, Gate::Open) {
+                    // The writer publishes it again when it provides the next file.
+                    queue.behind_provided_bytes_max = 0;
+                    return turn;
+                }
+            }
+            stepped.await;
+        }
+    }
 }
 
 /// The right to queue the next append.

@@ -272,6 +272,7 @@ impl GroupSpace {
         };
         let mut permit = SnapshotPermit { space: self, loan: None };
         if missing > 0 {
+            let _paused = self.shared.pause_appends().await;
             // The job owns the loan, so that it ends even if this call is cancelled before the job runs.
             let loan = Loan::begin(&self.shared);
             let lend = move || {

@@ -466,6 +466,27 @@ async fn appends_behind_a_large_one_do_not_count_on_the_file_that_it_takes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_snapshot_does_not_borrow_the_files_that_a_large_append_and_its_successors_count_on() {
+    let (disk, segment_bytes) = (FaultDisk::default(), 128 << 10);
+    let options = crate::WalOptions { segment_bytes, ..options(Durability::Always) };
+    let wal = Wal::open(&disk.env(), Path::new(DIR), options).await.unwrap();
+    let log = wal.group(GroupId(1));
+    let entry = |index, eighths| entries(GroupId(1), 1, index, index, eighths * segment_bytes as usize / 8);
+    append(&log, entry(0, 3)).await.unwrap().unwrap();
+    disk.limit(Some(disk.used()));
+    let space = log.register_space();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    log.append_when_room(entry(1, 7), Box::new(drop)).await;
+    log.append_when_room(entry(2, 2), Box::new(drop)).await;
+    // It may be refused. Otherwise it takes whatever it has borrowed.
+    let _permit = space.begin_snapshot().await;
+    disk.limit(Some(disk.used()));
+    log.sync().await.unwrap();
+    assert_eq!(log.synced(), Some(LogPosition::new(1, 2)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_large_append_may_take_most_of_the_free_space() {
     let disk = FaultDisk::default();
     let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
