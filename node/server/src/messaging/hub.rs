@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::client::inbox::Delivery;
 use crate::feed::Feed;
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -142,6 +142,8 @@ impl Hub {
                 }
             }
         }
+        // A peer's batch locks again at once for each message, and would keep out a shard that publishes a notification.
+        MutexGuard::unlock_fair(all);
         reached
     }
 
