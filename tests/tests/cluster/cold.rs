@@ -7,6 +7,7 @@ mod files;
 mod idle;
 mod levels;
 mod moving;
+mod records;
 mod recovery;
 mod retries;
 mod turns;

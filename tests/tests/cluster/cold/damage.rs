@@ -10,7 +10,7 @@ use weir_harness::testing::{ask, plain, prepare, script, wait_for, wait_until};
 const ENTRIES: u64 = 5000;
 
 /// Corrupts the node's first block file and deletes its second. Returns the first.
-fn damage(cluster: &Cluster, node: usize) -> Result<PathBuf> {
+pub(super) fn damage(cluster: &Cluster, node: usize) -> Result<PathBuf> {
     let files = block_files(cluster, node);
     let mut bytes = std::fs::read(&files[0].0)?;
     bytes[1000] ^= 1;
@@ -19,7 +19,7 @@ fn damage(cluster: &Cluster, node: usize) -> Result<PathBuf> {
     Ok(files[0].0.clone())
 }
 
-async fn wait_repaired(cluster: &Cluster, node: usize) {
+pub(super) async fn wait_repaired(cluster: &Cluster, node: usize) {
     wait_metric(cluster, node, "weir_block_damage_total", |files| files == 2).await;
     wait_metric(cluster, node, "weir_block_files_damaged", |files| files == 0).await;
     assert!(total(cluster, node, "weir_blocks_recovered_total").await > 0);
