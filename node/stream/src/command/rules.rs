@@ -154,8 +154,8 @@ pub enum Rule {
     /// The large notes, errors and held fields of job records move to a store that can leave memory. Before, they stayed
     /// in their records.
     DetailsOnDisk,
-    /// A dead job pins its inputs, and the entry of a dropped job can still be cancelled and expire. Before, those inputs
-    /// could shrink, and a rewind of the group could run the dropped job regardless.
+    /// A dead job pins its inputs, the entry of a dropped job can still be cancelled, and that of either can expire. Before,
+    /// those inputs could shrink, and a rewind of the group could run the job regardless.
     RecordsOutlastReruns,
     /// The leader may let the newest jobs pass the fan-outs that wait for memory. Before, such a queue could stall.
     ExpeditedJobs,

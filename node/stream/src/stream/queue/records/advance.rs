@@ -334,8 +334,10 @@ impl Stream {
         match record.head.phase {
             Phase::Held { .. } => return self.end(number, ending, None, pass),
             Phase::Queued | Phase::Expiring => {}
-            Phase::Ended { .. } if record.is_skipped() => {
-                return self.withdraw_skipped(number, record.head.entry, pass);
+            Phase::Ended { .. }
+                if record.is_skipped() || record.entry_expires() && ending == Ending::Expired =>
+            {
+                return self.withdraw_ended(number, record.head.entry, pass);
             }
             Phase::Cancelling | Phase::Ended { .. } | Phase::Alias(_) => return,
         }
@@ -361,9 +363,13 @@ impl Stream {
         }
     }
 
-    /// Deletes the entry of a job that has been dropped, so that moving its group back cannot run it.
-    fn withdraw_skipped(&mut self, number: u64, entry: EntryId, pass: &mut Pass) {
-        self.records_mut().update(number, |record| record.set_may_rerun(false));
+    /// Deletes the entry of a dropped or dead job, so that moving its group back, or a forced claim, cannot run it.
+    fn withdraw_ended(&mut self, number: u64, entry: EntryId, pass: &mut Pass) {
+        self.records_mut().update(number, |record| match record.is_dead() {
+            // Its record stays, to refuse a replay of its dead letter.
+            true => record.set_entry_expires(false),
+            false => record.set_may_rerun(false),
+        });
         if self.entries.delete(entry) {
             pass.deleted.push(entry);
         }

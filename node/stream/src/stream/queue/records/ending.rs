@@ -37,7 +37,9 @@ impl Records {
             let notify_from = if head.is_pinned { 0 } else { ALL_NOTIFIED };
             let pins_inputs = head.input_count > 0;
             let may_rerun = may_rerun && matches!(ending, Ending::Dead | Ending::Dropped);
-            head.phase = Phase::Ended { ending, pins_inputs, is_shrunk: false, notify_from, may_rerun };
+            let entry_expires = may_rerun && ending == Ending::Dead && head.expires_ms > 0;
+            head.phase =
+                Phase::Ended { ending, pins_inputs, is_shrunk: false, notify_from, may_rerun, entry_expires };
             (head.ended_ms, head.kept_ms) = (now_ms, now_ms);
             record.set_parts(&[(Part::Fields, &[]), (Part::Error, error)]);
         });

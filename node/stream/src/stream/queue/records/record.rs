@@ -66,6 +66,9 @@ pub(crate) enum Phase {
         /// inputs and its expiry for a replay. A dropped one still has its entry, which it must be able to withdraw.
         #[serde(skip)]
         may_rerun: bool,
+        /// Whether the job is dead, and its expiry has yet to delete its entry, from format level 10.
+        #[serde(skip)]
+        entry_expires: bool,
     },
     /// The ID of a submission that was merged into the record with this number.
     Alias(u64),
@@ -258,6 +261,17 @@ impl JobRecord {
     pub(super) fn set_may_rerun(&mut self, value: bool) {
         if let Phase::Ended { may_rerun, .. } = &mut self.head.phase {
             *may_rerun = value;
+        }
+    }
+
+    /// See `entry_expires` in [`Phase::Ended`].
+    pub(super) fn entry_expires(&self) -> bool {
+        matches!(self.head.phase, Phase::Ended { entry_expires: true, .. })
+    }
+
+    pub(super) fn set_entry_expires(&mut self, value: bool) {
+        if let Phase::Ended { entry_expires, .. } = &mut self.head.phase {
+            *entry_expires = value;
         }
     }
 

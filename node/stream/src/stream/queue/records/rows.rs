@@ -1,7 +1,7 @@
 //! Converts records to and from the rows of snapshots and fragments.
 //!
 //! Row 0 is the header in postcard's encoding. Any other row is a record's head in that encoding, followed by its parts.
-//! A record that needs format level 10 starts with two more bytes: [`RecordRow::LEVEL_10`], and 1 if its job may run again.
+//! A record that needs format level 10 starts with two more bytes: [`RecordRow::LEVEL_10`], and its flags.
 
 use super::part::Part;
 use super::record::JobRecord;
@@ -13,6 +13,9 @@ use bytes::Bytes;
 use serde::Serialize;
 
 const HEADER: u64 = 0;
+/// The flags of a row of level 10.
+const MAY_RERUN: u8 = 1;
+const ENTRY_EXPIRES: u8 = 2;
 
 fn encode(prefix: &[u8], head: &impl Serialize, text: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(64 + text.len());
@@ -23,19 +26,23 @@ fn encode(prefix: &[u8], head: &impl Serialize, text: &[u8]) -> Bytes {
 }
 
 fn encode_record(record: &JobRecord) -> Bytes {
-    let prefix = [RecordRow::LEVEL_10, record.may_rerun().into()];
-    let is_level_10 = record.may_rerun() || record.links().next().is_some();
+    let flags = u8::from(record.may_rerun()) * MAY_RERUN + u8::from(record.entry_expires()) * ENTRY_EXPIRES;
+    let prefix = [RecordRow::LEVEL_10, flags];
+    let is_level_10 = flags != 0 || record.links().next().is_some();
     encode(if is_level_10 { &prefix } else { &[] }, &record.head, &record.text)
 }
 
 fn decode_record(value: &[u8]) -> Option<JobRecord> {
-    let (may_rerun, rest) = match value {
-        [RecordRow::LEVEL_10, flag @ 0..=1, rest @ ..] => (*flag == 1, rest),
-        _ => (false, value),
+    let (flags, rest) = match value {
+        [RecordRow::LEVEL_10, flags, rest @ ..] if flags & !(MAY_RERUN | ENTRY_EXPIRES) == 0 => {
+            (*flags, rest)
+        }
+        _ => (0, value),
     };
     let (head, text) = postcard::take_from_bytes(rest).ok()?;
     let mut record = JobRecord::checked(head, text)?;
-    record.set_may_rerun(may_rerun);
+    record.set_may_rerun(flags & MAY_RERUN != 0);
+    record.set_entry_expires(flags & ENTRY_EXPIRES != 0);
     Some(record)
 }
 

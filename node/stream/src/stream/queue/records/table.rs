@@ -148,7 +148,7 @@ impl Facts {
                 let can_expire = record.is_skipped() && head.expires_ms > 0;
                 set(Index::Dead, record.is_dead(), entry);
                 set(Index::Skipped, record.is_skipped(), entry);
-                set(Index::Expiries, can_expire, [0, head.expires_ms]);
+                set(Index::Expiries, can_expire || record.entry_expires(), [0, head.expires_ms]);
                 set(Index::Closing, is_closing, [0, 0]);
                 set(Index::Ended, true, [0, head.ended_ms]);
                 let class = match record.awaits_replay() || can_expire {

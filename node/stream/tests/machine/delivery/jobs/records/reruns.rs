@@ -86,6 +86,28 @@ fn a_rewind_runs_no_skipped_job_that_was_cancelled_or_has_expired() {
 }
 
 #[test]
+fn a_dead_job_loses_its_entry_at_its_expiry_so_that_a_rewind_cannot_run_it() {
+    for (rules, length) in [(Rules::Level9, "2"), (Rules::Level10, "1")] {
+        let mut shard = Shard::with_records();
+        shard.run(Command::switch_rules(rules));
+        shard.add_jobs([expiring(job("expired"), 1000), expiring(job("kept"), 5000)]);
+        let entry = shard.end_next(Fatal).id.to_string();
+        shard.end_next(Fatal);
+        assert_eq!(shard.run(cancel_jobs("kept")), "[dead]");
+        shard.machine = through_a_snapshot(&shard.machine, 4096);
+        move_group(&mut shard, GroupStart::Id(EntryId::MIN));
+        // No sweep runs before the take.
+        shard.wait_ms(1000);
+        shard.end_next(Done);
+        assert_eq!(shard.ask(xlen("s")), length);
+        if rules == Rules::Level10 {
+            assert_eq!(shard.job_states("expired kept"), "dead, done");
+            assert_eq!(shard.run(replay("g", &entry, "k x")), "0");
+        }
+    }
+}
+
+#[test]
 fn no_other_entry_can_take_the_id_of_a_skipped_job() {
     let mut shard = Shard::with_details();
     shard.add_jobs([job("a")]);

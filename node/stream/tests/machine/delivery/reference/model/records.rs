@@ -49,6 +49,8 @@ pub(crate) struct Record {
     pub(crate) ending: Option<(Name, u64)>,
     /// For a dropped job: whether it left an entry that a cancellation or its expiry still has to delete.
     is_skipped: Option<bool>,
+    /// For a dead job: whether its expiry still has to delete its entry.
+    entry_expires: Option<bool>,
 }
 
 #[derive(Default)]
@@ -243,6 +245,10 @@ impl Model {
             self.records.edit(id).is_skipped = Some(false);
             return self.records.jobs[&id].entry;
         }
+        if state == "expired" && self.records.jobs[&id].entry_expires == Some(true) {
+            self.records.edit(id).entry_expires = Some(false);
+            return self.records.jobs[&id].entry;
+        }
         let job = self.records.jobs.get_mut(&id).filter(|job| job.ending.is_none())?;
         let entry = job.entry;
         if let Some((group, entry)) = self.groups.get_mut(job.group).zip(entry) {
@@ -270,13 +276,16 @@ impl Model {
                 self.records.reopen(name, entry);
             }
         }
-        self.find_skipped();
+        self.find_withdrawable();
     }
 
-    fn find_skipped(&mut self) {
+    fn find_withdrawable(&mut self) {
         for job in self.records.jobs.values_mut().filter(|job| matches!(job.ending, Some(("dropped", _)))) {
             let has_entry = job.entry.is_some_and(|entry| self.entries.contains_key(&entry));
             job.is_skipped.get_or_insert(self.is_level10 && has_entry);
+        }
+        for job in self.records.jobs.values_mut() {
+            job.entry_expires = job.is_dead().then(|| job.entry_expires.unwrap_or(self.is_level10));
         }
     }
 
@@ -315,7 +324,7 @@ impl Model {
         self.records.edit(id).entry = Some(entry);
         if !self.can_run(group, entry) {
             self.records.end(id, "dropped", self.now);
-            self.find_skipped();
+            self.find_withdrawable();
         }
     }
 
