@@ -13,7 +13,7 @@ use weir_command::error;
 use weir_command::request::diagnostics::ObserveCall;
 use weir_config::DebugCommand;
 use weir_env::in_place;
-use weir_env::time::timeout;
+use weir_env::time::{Instant, timeout};
 use weir_stream::Reply;
 
 const NO_DEBUG: &str = "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can \
@@ -78,13 +78,19 @@ pub(super) async fn later(node: &Arc<Node>, call: ObserveCall) -> Reply {
         ObserveCall::Save if !node.meta.has_files(node.number()) => {
             error("ERR this node has lost its files; copy the data with `weir backup create`")
         }
-        ObserveCall::Save => match save(node).await {
-            true => Reply::Ok,
-            false if node.shards.all().iter().any(|s| s.group().snapshot_stats().last_failed) => {
-                error("ERR no room for a snapshot; delete data or enlarge the volume")
+        ObserveCall::Save => {
+            let began = Instant::now();
+            match save(node).await {
+                true => Reply::Ok,
+                false if node.shards.all().iter().any(|s| s.group().snapshot_stats().last_failed) => {
+                    error("ERR no room for a snapshot; delete data or enlarge the volume")
+                }
+                false if began.elapsed() < SAVE_MAX => error(
+                    "TRYAGAIN a replica on this node has stopped; see the node's log, and repeat SAVE after its restart",
+                ),
+                false => error("ERR the snapshots are not finished yet; they go on"),
             }
-            false => error("ERR the snapshots are not finished yet; they go on"),
-        },
+        }
         ObserveCall::Shutdown { save } => {
             if save && !self::save(node).await {
                 return error("ERR Errors trying to SHUTDOWN. Check logs.");
