@@ -5,10 +5,10 @@ import enum
 import functools
 import json
 import random
-from collections import deque
+from collections import deque, namedtuple
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, Literal, NamedTuple, TypeVar
 from uuid import UUID, uuid4
 
 import pytest
@@ -203,6 +203,7 @@ def test_a_result_without_an_annotation_warns_like_an_argument(caplog):
 Color, Fruit = (enum.StrEnum(name, {"ORANGE": "orange"}) for name in ("Color", "Fruit"))
 Low, High = (enum.IntEnum(name, {"ONE": 1}) for name in ("Low", "High"))
 Open, Closed = (enum.Enum(name, {"ONE": 1}) for name in ("Open", "Closed"))
+Debit, Credit = (namedtuple(name, name.lower()) for name in ("Debit", "Credit"))
 
 
 class Width(NamedTuple):
@@ -223,6 +224,13 @@ class Height(NamedTuple):
         (int | Low | High, [1, Low.ONE, High.ONE]),
         (Open | Closed, [Open.ONE, Closed.ONE]),
         (Width | Height, [Width(1), Height(1)]),
+        (Debit | Credit | None, [Debit(1), Credit(1), None]),
+        (Width | tuple[int] | Debit, [Width(1), Debit(1)]),
+        (dict[str, tuple[Debit | Credit, ...]], [{"a": (Credit(1), Debit(1))}]),
+        (tuple[Credit, Debit | Credit], [(Credit(1), Credit(2))]),
+        (Literal[Color.ORANGE, Fruit.ORANGE], [Color.ORANGE, Fruit.ORANGE]),
+        (Literal[Color.ORANGE] | Literal[Fruit.ORANGE], [Color.ORANGE, Fruit.ORANGE]),  # noqa: PYI030
+        (Literal[Low.ONE] | High, [Low.ONE, High.ONE]),
     ],
 )
 def test_enums_and_named_tuples_keep_their_member_of_a_union(send, hint, values, caplog):
@@ -233,11 +241,22 @@ def test_enums_and_named_tuples_keep_their_member_of_a_union(send, hint, values,
 
 @pytest.mark.parametrize(
     ("hint", "value"),
-    [(set[Color | Fruit], {Fruit.ORANGE}), (dict[Color | Fruit, int], {Fruit.ORANGE: 1}), (list[Any], [Low.ONE])],
+    [
+        (set[Color | Fruit], {Fruit.ORANGE}),
+        (dict[Color | Fruit, int], {Fruit.ORANGE: 1}),
+        (list[Any], [Low.ONE]),
+        (set[Literal[Color.ORANGE, Fruit.ORANGE]], {Color.ORANGE}),
+        (dict[Literal[Color.ORANGE, Fruit.ORANGE], int], {Color.ORANGE: 1}),
+    ],
 )
 def test_an_enum_member_that_cannot_be_restored_causes_a_warning(hint, value, caplog):
     as_argument(hint, value)
     assert "changes on its way" in caplog.text
+
+
+def test_a_value_outside_a_union_is_converted_to_its_annotation(caplog) -> None:
+    arrived = as_argument(tuple[Debit, Credit, Literal["orange"]], (Credit(1), Credit(1), Color.ORANGE))[0]
+    assert list(map(type, arrived)) == [Debit, Credit, str] and not caplog.records
 
 
 def test_a_model_that_asks_for_the_values_of_enums_gets_them(caplog):

@@ -42,7 +42,7 @@ class Codec:
         return None if hint is Any else cls(title, hint)
 
     def dump(self, value: object) -> Stored:
-        value = self.adapter.validate_python(value)
+        value = self.repairs.keep_choices(value, self.adapter.validate_python(value))
         document = self.adapter.dump_json(value, by_alias=True, round_trip=True)
         # This raises an error for what no reader could load, such as NaN.
         copy = self.adapter.validate_json(document)

@@ -28,8 +28,33 @@ class Repairs:
     def __init__(self, adapter: TypeAdapter[Any]) -> None:
         self.classes = {name_of(each): each for each in classes_in(adapter.core_schema)}
         """A job can name no other class than those in the annotation."""
+        self.choices = {
+            each
+            for part in parts_of(adapter.core_schema)
+            if part.get("type") in ("union", "literal")
+            for each in choices_of(part, adapter.core_schema)
+        }
+        """The enums and named tuples that are members of a union or a literal."""
         self.uses_enum_values = False
         """The setting of the model whose fields are being compared."""
+
+    def keep_choices(self, given: Any, valid: Any) -> Any:
+        """Validation can replace such a value with an equal one of another member. This undoes that."""
+        if not self.choices or given is valid:
+            return valid
+        if type(given) is not type(valid) and type(given) in self.choices and given == valid:
+            return given
+        if isinstance(valid, set | frozenset):
+            equals = {each: each for each in valid}
+            return type(valid)(self.keep_choices(each, equals[each]) for each in given) if given == valid else valid
+        items, others = items_of(given), items_of(valid)
+        if not items or not others or items.keys() != others.keys():
+            return valid
+        if type(valid) is dict and isinstance(given, dict):
+            valid = dict(zip(map(self.keep_choices, given, valid), valid.values(), strict=True))
+        kept = {step: self.keep_choices(item, others[step]) for step, item in items.items()}
+        replaced = {step: item for step, item in kept.items() if item is not others[step]}
+        return with_items(valid, replaced) if replaced else valid
 
     def find(self, sent: Any, got: Any, path: Path = ()) -> Iterator[Repair]:
         """Compares a value with its copy from JSON. The kind "changed" marks what cannot be restored."""
@@ -168,16 +193,30 @@ def name_of(record: type) -> str:
     return record.__qualname__
 
 
-def classes_in(schema: object) -> Iterator[type]:
+def parts_of(schema: object) -> Iterator[dict[str, Any]]:
     if isinstance(schema, dict):
-        if schema.get("type") in ("model", "dataclass", "enum", "named-tuple") and isinstance(schema.get("cls"), type):
-            yield schema["cls"]
-        elif schema.get("type") == "call" and is_named_tuple(schema.get("function")):
-            yield schema["function"]
+        yield schema
         schema = [value for name, value in schema.items() if name != "default" or isinstance(value, dict)]
     if isinstance(schema, list | tuple):
         for each in schema:
-            yield from classes_in(each)
+            yield from parts_of(each)
+
+
+def classes_in(schema: object) -> Iterator[type]:
+    for part in parts_of(schema):
+        if part.get("type") in ("model", "dataclass", "enum", "named-tuple") and isinstance(part.get("cls"), type):
+            yield part["cls"]
+        elif part.get("type") == "call" and is_named_tuple(part.get("function")):
+            yield part["function"]
+        elif part.get("type") == "literal":
+            yield from (type(each) for each in part.get("expected", ()) if isinstance(each, Enum))
+
+
+def choices_of(choice: dict[str, Any], schema: object) -> Iterator[type]:
+    """A class that the annotation names twice is defined elsewhere in the schema."""
+    names = [part["schema_ref"] for part in parts_of(choice) if part.get("type") == "definition-ref"]
+    definitions = [part for part in parts_of(schema) if part.get("ref") in names] if names else []
+    return (each for each in classes_in([choice, definitions]) if issubclass(each, Enum | tuple))
 
 
 def is_record(value: object) -> bool:
