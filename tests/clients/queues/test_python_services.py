@@ -73,3 +73,20 @@ def test_spans_follow_a_job_to_its_result(app, flags: list[str]) -> None:
     for span, operation in [(sends[0], "send"), (attempts[0], "process")]:
         names = ["system", "operation.name", "operation.type", "destination.name"]
         assert [span[f"messaging.{name}"] for name in names] == ["weir", operation, operation, app.name]
+
+
+@pytest.mark.parametrize("debug", [True, False])
+def test_the_command_prints_each_log_line_of_django_once(app, queue, tmp_path, debug: bool) -> None:
+    backend = {"BACKEND": "weir_queue.django.WeirBackend", "QUEUES": [queue.name], "OPTIONS": {"url": app.config["url"]}}
+    (tmp_path / "settings.py").write_text(f"DEBUG = {debug}\nTASKS = {{'default': {backend}}}")
+    source = """
+    from django.tasks import task
+
+    @task(queue_name=NAME)
+    def greet(): ...
+
+    greet.get_backend().worker(NAME)
+    greet.enqueue()
+    """
+    log = start(app, source, "--django=settings", "--drain").finish().log
+    assert [log.count(each) for each in ("state=RUNNING", "state=SUCCESSFUL", "started with")] == [1, 1, 1]

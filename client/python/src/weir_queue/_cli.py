@@ -108,8 +108,22 @@ def load_again(modules: list[str], settings: str | None) -> None:
 
 
 def configure_logging() -> None:
-    """This does nothing if a module has configured logging."""
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    """This does nothing if a module has given the root logger a handler."""
+    handler = logging.StreamHandler()
+    handler.addFilter(lambda record: not is_printed(record))
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", handlers=[handler])
+
+
+def is_printed(record: logging.LogRecord) -> bool:
+    """Whether a handler below the root logger writes the record to the same stream, as Django's does under DEBUG."""
+    logger = logging.getLogger(record.name)
+    while logger.parent:
+        for handler in logger.handlers:
+            is_console = isinstance(handler, logging.StreamHandler) and handler.stream is sys.stderr
+            if is_console and record.levelno >= handler.level and handler.filter(record):
+                return True
+        logger = logger.parent
+    return False
 
 
 def work(options: argparse.Namespace) -> Summary:
