@@ -117,6 +117,18 @@ def test_a_program_can_spawn_its_own_children(app, queue, guard, status):
     assert "on_start" not in worker.log
 
 
+@pytest.mark.parametrize("method", ["add", "submit"])
+def test_a_spawned_child_warns_that_it_repeats_the_jobs_of_the_top_level(app, method: str) -> None:
+    source = f"""
+    other = Queue(URL, "other")
+    q.on_start(lambda: other.{method}("meant for each process"))
+    q.worker(lambda job: None, processes=1, start_method="spawn")
+    q.{method}(1), q.{method}(2)
+    """
+    log = start(app, source, "--drain").finish().log
+    assert log.count("repeats this add") == log.count(f"{app.name}: each spawned child") == 1
+
+
 def test_a_spawned_child_tells_queues_of_the_same_name_apart(app, queue):
     source = """
     Queue(URL.removesuffix("/1") + "/2", NAME).worker(lambda job: emit("other"))

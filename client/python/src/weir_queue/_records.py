@@ -8,6 +8,7 @@ from typing import Any, TypeAlias, cast
 
 from ._connection import Command, as_map, text
 from ._errors import QueueError, ServerError
+from ._loading import warn_of_repeated_add
 from ._status import RecordState
 from ._stream import Stream, batches
 from ._submission import Submission
@@ -26,6 +27,7 @@ NO_NAMES = "ERR finding a job by its name needs Weir 0.1.5 on all nodes, and `we
 
 def submit(stream: Stream, submissions: Sequence[Submission]) -> list[str]:
     """Returns the effective ids."""
+    warn_of_repeated_add(stream.name)
     ids: list[str] = []
     if len(submissions) > 1:
         check_inputs(stream, submissions)

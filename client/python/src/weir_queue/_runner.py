@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, TypedDict
 
-from . import _spawn
+from . import _loading, _spawn
 from ._child import serve_parent
 from ._connection import SOCKET_SECONDS, log
 from ._draining import Drain
@@ -44,7 +44,7 @@ class RunOptions(TypedDict, total=False):
 class Runner:
     def __init__(self, definitions: Sequence[Definition], options: RunOptions) -> None:
         check_names(options, RunOptions.__annotations__)
-        if _spawn.is_loading:
+        if _loading.is_loading:
             raise RuntimeError('a spawned child imports the program; call run under `if __name__ == "__main__":`')
         if not definitions:
             raise ValueError("there is no worker to run; define one with @queue.worker() or @queue.task()")

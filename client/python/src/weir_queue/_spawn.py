@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from multiprocessing.connection import Connection
 from typing import Any
 
-from . import _django
+from . import _django, _loading
 from ._attempt import describe
 from ._child import serve_parent
 from ._options import Definition, defined
@@ -25,7 +25,6 @@ from weir_queue._spawn import main
 main(plan, int(sys.argv[1]))
 """
 
-is_loading = False
 command_line: list[Any] | None = None
 """The modules and the Django settings that the `weir-queue` command has loaded."""
 
@@ -74,8 +73,7 @@ def main(plan: dict[str, Any], descriptor: int) -> None:
 
 
 def load_program(plan: dict[str, Any]) -> Sequence[Definition]:
-    global is_loading
-    is_loading = True
+    _loading.is_loading = True
     if plan["command_line"]:
         multiprocessing.spawn.prepare({name: plan["process"][name] for name in ("sys_argv", "dir")})
         importlib.import_module("._cli", __package__).load_again(*plan["command_line"])
@@ -85,7 +83,7 @@ def load_program(plan: dict[str, Any]) -> Sequence[Definition]:
             _django.load_project_if_possible()
         for name in plan["modules"]:
             importlib.import_module(name)
-    is_loading = False
+    _loading.is_loading = False
     return defined
 
 

@@ -13,6 +13,7 @@ from ._connection import Argument, Command, Connection, as_map, log, text
 from ._default_group import DefaultGroup
 from ._entry import BYTES_MAX, DEFAULT_GROUP, Addition, size_of
 from ._errors import QueueError, ServerError
+from ._loading import warn_of_repeated_add
 from ._schedules import Schedules
 from ._scripts import CANCEL, MANAGE, SETUP, SETUP_WHEN_FULL, once
 from ._submission import Submission
@@ -126,6 +127,7 @@ class Stream:
         return as_map(policy)
 
     def add(self, additions: Sequence[Addition]) -> list[str]:
+        warn_of_repeated_add(self.name)
         ids: list[str] = []
         try:
             for batch in batches(additions):
