@@ -1,8 +1,9 @@
 /** One child process, as its parent sees it. */
 
 import { type ChildProcess, fork } from "node:child_process";
+import cluster from "node:cluster";
 import { QueueError } from "./errors.js";
-import { ASSIGNMENT_VARIABLE, type Report, type Request } from "./messages.js";
+import { ASSIGNMENT_VARIABLE, CLUSTER_VARIABLE, type Report, type Request } from "./messages.js";
 
 /** The program's arguments may be relative to this, and it may change its directory later. */
 const DIRECTORY = process.cwd();
@@ -26,7 +27,11 @@ export class Child {
     if (!program) throw new QueueError("processes needs a program in a file, because each child process loads it");
     this.#process = fork(program, words, {
       cwd: DIRECTORY,
-      env: { ...process.env, [ASSIGNMENT_VARIABLE]: assignment },
+      env: {
+        ...process.env,
+        [ASSIGNMENT_VARIABLE]: assignment,
+        [CLUSTER_VARIABLE]: cluster.isWorker ? "1" : undefined,
+      },
       stdio: ["ignore", "inherit", "inherit", "ipc", "pipe"],
       serialization: "advanced",
       // In its own process group, it misses the terminal's Ctrl-C, and can be killed along with its subprocesses.

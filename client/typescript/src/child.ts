@@ -1,9 +1,17 @@
 /** The inside of a child process. It loads the same program as its parent, whose call of `run` then leads here. */
 
+import cluster from "node:cluster";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Worker as Thread } from "node:worker_threads";
 import { Execution } from "./execution.js";
-import { ASSIGNMENT_VARIABLE, assignmentOf, LIFELINE_FD, type Report, type Request } from "./messages.js";
+import {
+  ASSIGNMENT_VARIABLE,
+  assignmentOf,
+  CLUSTER_VARIABLE,
+  LIFELINE_FD,
+  type Report,
+  type Request,
+} from "./messages.js";
 import type { Definition } from "./options.js";
 import { describe } from "./result.js";
 import { shared } from "./shared.js";
@@ -12,6 +20,7 @@ import { flushSpans } from "./tracing.js";
 
 const PROGRESS_WINDOW_MS = 100;
 const PROGRESS_PER_WINDOW_MAX = 10;
+const NESTED_CLUSTER = "the child calls cluster.fork(); test for `cluster.isPrimary && !isChildProcess`";
 
 // This runs in a thread, because a handler may block the event loop. It is text so that it survives bundlers.
 const WATCH_PARENT = `
@@ -27,6 +36,9 @@ export const isChildProcess: boolean = shared.assignment !== undefined;
 function becomeChild(): void {
   shared.assignment = process.env[ASSIGNMENT_VARIABLE];
   delete process.env[ASSIGNMENT_VARIABLE];
+  // A child counts as a primary. The processes that it forks would start children again, without end.
+  if (process.env[CLUSTER_VARIABLE]) cluster.once("fork", () => void die(new Error(NESTED_CLUSTER)));
+  delete process.env[CLUSTER_VARIABLE];
   const watcher = new Thread(WATCH_PARENT, { eval: true, execArgv: [], env: {} });
   shared.watchesParent = new Promise((resolve) => watcher.once("message", resolve)).then(() => watcher.unref());
   process.on("uncaughtExceptionMonitor", (error) => {

@@ -8,6 +8,8 @@ import { shared } from "./shared.js";
 import type { Command } from "./socket.js";
 
 export const ASSIGNMENT_VARIABLE = "WEIR_QUEUE_CHILD";
+/** Set if `node:cluster` has started the parent. */
+export const CLUSTER_VARIABLE = "WEIR_QUEUE_CHILD_OF_CLUSTER";
 /** The parent holds the other end of this pipe, and never writes to it. */
 export const LIFELINE_FD = 4;
 

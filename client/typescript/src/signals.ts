@@ -4,6 +4,7 @@ import { Server } from "node:net";
 import { constants } from "node:os";
 import { Cleanup } from "./cleanup.js";
 import type { Logger } from "./log.js";
+import { hasClusterServer, releasePrimary } from "./node-cluster.js";
 import { shared } from "./shared.js";
 
 export const SIGNALS = ["SIGINT", "SIGTERM"] as const;
@@ -64,7 +65,9 @@ export class Signals {
     if (shared.signalListeners > 0) return;
     const isListening = hasServer();
     if (!isListening && shared.handlers === 0) {
-      return this.log.warn(`${signal} has stopped the workers, but the process still runs; end it when run() resolves`);
+      const warn = (): void =>
+        this.log.warn(`${signal} has stopped the workers, but the process still runs; end it when run() resolves`);
+      return releasePrimary() ? void setTimeout(warn, CLOSE_MS).unref() : warn();
     }
     const cause = isListening ? "a server is still listening" : "a cancelled handler has not returned";
     this.log.warn(`ending the process after ${signal}, although ${cause}; listen for ${signal} to end it yourself`);
@@ -75,7 +78,7 @@ export class Signals {
 }
 
 function hasServer(): boolean {
-  if (process.getActiveResourcesInfo().includes("TCPServerWrap")) return true;
+  if (hasClusterServer() || process.getActiveResourcesInfo().includes("TCPServerWrap")) return true;
   // That list does not tell a server on a Unix socket from a pipe.
   const handles = (process as { _getActiveHandles?(): unknown[] })._getActiveHandles?.() ?? [];
   return handles.some((handle) => handle instanceof Server && handle.listening);

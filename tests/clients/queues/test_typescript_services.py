@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 from node_programs import PACKAGE, command, only_typescript, script, values, write
-from programs import PATIENCE_SECONDS
+from programs import PATIENCE_SECONDS, until
 
 pytestmark = only_typescript
 
@@ -55,6 +55,44 @@ def test_a_signal_ends_a_server_unless_the_program_does(app, queue, before, afte
     program.wait_for("start")
     program.process.terminate()
     assert values(program.finish(status), "done") == [1]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "ending"),
+    [
+        pytest.param(SERVER, "", "SIGTERM", id="server"),
+        pytest.param(SERVER, "server.close();", 0, id="closed server"),
+        pytest.param("", "", 0, id="no server", marks=pytest.mark.slow),
+    ],
+)
+def test_a_signal_ends_a_process_of_a_node_cluster(app, queue, before: str, after: str, ending: int | str) -> None:
+    queue.add({})
+    source = f"""
+        import cluster from "node:cluster";
+        if (cluster.isPrimary) {{
+          cluster.fork().on("exit", (status, signal) => emit("exit", signal ?? status));
+        }} else {{
+          {before}
+          q.worker(() => {{ process.kill(process.pid, "SIGTERM"); return sleep(300); }});
+          emit("done", (await q.run()).done);
+          {after}
+        }}"""
+    program = script(app, source)
+    until(lambda: program.process.poll() is not None or "still runs" in program.log)
+    assert (values(program, "done"), values(program, "exit")) == ([1], [ending]) and "still runs" not in program.log
+
+
+def test_a_child_of_a_node_cluster_does_not_start_another_cluster(app) -> None:
+    """Each of those processes would start children again, without end."""
+    source = """
+        import cluster from "node:cluster";
+        const depth = Number(process.env.DEPTH ?? 0);
+        if (cluster.isPrimary) cluster.fork({ DEPTH: depth + 1 });
+        else if (depth > 1) emit("nested");
+        else q.worker({ processes: 1 }, () => {}), await q.run();"""
+    program = script(app, source)
+    until(lambda: program.process.poll() is not None or program.events("nested"))
+    assert "calls cluster.fork()" in program.log
 
 
 @pytest.mark.slow
