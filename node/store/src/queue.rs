@@ -218,7 +218,7 @@ pub(crate) struct Shared {
     /// Notified after each step of the writer, and when it ends.
     pub(crate) stepped: Notify,
     /// Makes the appends that wait for the writer do so in order of arrival, so that a large one does not starve.
-    append_turn: tokio::sync::Mutex<()>,
+    append_turn: Arc<tokio::sync::Mutex<()>>,
     groups: Mutex<BTreeMap<GroupId, Arc<Group>>>,
     /// The IDs of removed groups. Lock `groups` before this. Old segments may still describe these groups, so a new
     /// group with the same ID would contradict them in the next replay.
@@ -280,7 +280,7 @@ impl Shared {
             wake: Wake::new(),
             stepped: Notify::new(),
             released: watch::Sender::new(false),
-            append_turn: tokio::sync::Mutex::new(()),
+            append_turn: Arc::default(),
             cache_share: AtomicUsize::new(options.cache_bytes),
             groups: Mutex::new(groups),
             removed: Mutex::default(),
@@ -406,8 +406,8 @@ impl Shared {
 
     /// Waits until no append relies on a file that was provided for it, and holds back further appends until the result is
     /// dropped. Spare files may then be removed or shortened.
-    pub(crate) async fn pause_appends(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        let turn = self.append_turn.lock().await;
+    pub(crate) async fn pause_appends(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        let turn = self.append_turn.clone().lock_owned().await;
         loop {
             let stepped = self.stepped.notified();
             {

@@ -272,10 +272,11 @@ impl GroupSpace {
         };
         let mut permit = SnapshotPermit { space: self, loan: None };
         if missing > 0 {
-            let _paused = self.shared.pause_appends().await;
-            // The job owns the loan, so that it ends even if this call is cancelled before the job runs.
+            // The job owns the pause and the loan, because it also runs if this call is cancelled.
+            let paused = self.shared.pause_appends().await;
             let loan = Loan::begin(&self.shared);
             let lend = move || {
+                let _paused = paused;
                 let Shared { env, dir, spares, .. } = &*loan.0;
                 spares.lend(&*env.disk, dir, missing).map(|is_lent| is_lent.then_some(loan))
             };

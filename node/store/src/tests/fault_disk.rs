@@ -248,7 +248,7 @@ impl FaultDisk {
             net: system.net,
             disk: Arc::new(self.clone()),
             rng: system.rng,
-            spawn: Arc::new(Tasks),
+            spawn: Arc::new(Tasks::default()),
         }
     }
 }
@@ -418,15 +418,24 @@ impl Clock for TokioClock {
     }
 }
 
-struct Tasks;
+/// Runs blocking jobs at once, apart from those that a test holds back.
+#[derive(Default)]
+pub(crate) struct Tasks {
+    pub(crate) held_name: Option<&'static str>,
+    pub(crate) held: Mutex<Vec<Job>>,
+}
 
 impl Spawn for Tasks {
     fn spawn(&self, _: &'static str, future: BoxFuture<'static, ()>) -> TaskHandle {
         TaskHandle::new(tokio::spawn(future))
     }
 
-    fn blocking(&self, _: &'static str, job: Job) {
-        job();
+    fn blocking(&self, name: &'static str, job: Job) {
+        if self.held_name == Some(name) {
+            self.held.lock().push(job);
+        } else {
+            job();
+        }
     }
 
     fn writer(&self, _: &'static str, mut body: Box<dyn WriterLoop>, wake: Arc<Wake>) {

@@ -1,6 +1,7 @@
 //! A disk that fills up.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use weir_env::{Disk, Env, OpenMode};
 
 use super::crash::{DIR, options};
-use super::fault_disk::{Dice, Fault, FaultDisk};
+use super::fault_disk::{Dice, Fault, FaultDisk, Tasks};
 use crate::record::FilePosition;
 use crate::segment::{FILL_BYTES, Tail};
 use crate::spares::Spares;
@@ -484,6 +485,27 @@ async fn a_snapshot_does_not_borrow_the_files_that_a_large_append_and_its_succes
     disk.limit(Some(disk.used()));
     log.sync().await.unwrap();
     assert_eq!(log.synced(), Some(LogPosition::new(1, 2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn appends_wait_for_the_loan_of_a_cancelled_snapshot() {
+    let disk = FaultDisk::default();
+    let tasks = Arc::new(Tasks { held_name: Some("wal-lend"), ..Tasks::default() });
+    let env = Env { spawn: tasks.clone(), ..disk.env() };
+    let options = crate::WalOptions { segment_bytes: 128 << 10, ..options(Durability::Always) };
+    let wal = Wal::open(&env, Path::new(DIR), options).await.unwrap();
+    let log = wal.group(GroupId(1));
+    disk.limit(Some(disk.used()));
+    let space = log.register_space();
+    let pause = Duration::from_secs(2);
+    tokio::time::sleep(pause).await;
+    assert!(tokio::time::timeout(pause, space.begin_snapshot()).await.is_err());
+    let lend = tasks.held.lock().pop().expect("the snapshot borrows");
+
+    let append = || log.append_when_room(entries(GroupId(1), 1, 0, 0, 100), Box::new(drop));
+    assert!(tokio::time::timeout(pause, append()).await.is_err());
+    lend();
+    assert!(tokio::time::timeout(pause, append()).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
