@@ -13,7 +13,7 @@ use weir_command::error;
 use weir_command::request::diagnostics::ObserveCall;
 use weir_config::DebugCommand;
 use weir_env::in_place;
-use weir_env::time::{Instant, timeout};
+use weir_env::time::timeout;
 use weir_stream::Reply;
 
 const NO_DEBUG: &str = "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can \
@@ -78,19 +78,16 @@ pub(super) async fn later(node: &Arc<Node>, call: ObserveCall) -> Reply {
         ObserveCall::Save if !node.meta.has_files(node.number()) => {
             error("ERR this node has lost its files; copy the data with `weir backup create`")
         }
-        ObserveCall::Save => {
-            let began = Instant::now();
-            match save(node).await {
-                true => Reply::Ok,
-                false if node.shards.all().iter().any(|s| s.group().snapshot_stats().last_failed) => {
-                    error("ERR no room for a snapshot; delete data or enlarge the volume")
-                }
-                false if began.elapsed() < SAVE_MAX => error(
-                    "TRYAGAIN a replica on this node has stopped; see the node's log, and repeat SAVE after its restart",
-                ),
-                false => error("ERR the snapshots are not finished yet; they go on"),
+        ObserveCall::Save => match try_save(node).await {
+            Ok(()) => Reply::Ok,
+            Err(_) if node.shards.all().iter().any(|s| s.group().snapshot_stats().last_failed) => {
+                error("ERR no room for a snapshot; delete data or enlarge the volume")
             }
-        }
+            Err(SaveError::ReplicaFailed) => error(
+                "TRYAGAIN a replica on this node has stopped; see the node's log, and repeat SAVE after its restart",
+            ),
+            Err(SaveError::TimedOut) => error("ERR the snapshots are not finished yet; they go on"),
+        },
         ObserveCall::Shutdown { save } => {
             if save && !self::save(node).await {
                 return error("ERR Errors trying to SHUTDOWN. Check logs.");
@@ -188,6 +185,16 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// Takes a snapshot of each shard replica on this node. Returns `false` if one did not fit on the disk or took too
 /// long.
 pub async fn save(node: &Arc<Node>) -> bool {
+    try_save(node).await.is_ok()
+}
+
+enum SaveError {
+    /// A replica had no room for its snapshot, or has stopped.
+    ReplicaFailed,
+    TimedOut,
+}
+
+async fn try_save(node: &Arc<Node>) -> Result<(), SaveError> {
     let each = node.shards.all().into_iter().map(|shard| async move {
         let group = shard.group();
         // A follower may not have applied the writes that were acknowledged before SAVE.
@@ -200,10 +207,11 @@ pub async fn save(node: &Arc<Node>) -> bool {
         group.save().await || node.shards.get(shard.id()).is_none()
     });
     node.observe.saves.running.store(true, Relaxed);
-    let saved = timeout!(SAVE_MAX, join_all(each)).await.is_ok_and(|saved| !saved.contains(&false));
+    let saved = timeout!(SAVE_MAX, join_all(each)).await;
     node.observe.saves.running.store(false, Relaxed);
-    if saved {
-        node.observe.saves.note(node.env.clock.wall_ms());
+    if saved.map_err(|_| SaveError::TimedOut)?.contains(&false) {
+        return Err(SaveError::ReplicaFailed);
     }
-    saved
+    node.observe.saves.note(node.env.clock.wall_ms());
+    Ok(())
 }
