@@ -19,6 +19,7 @@ mod error;
 mod material;
 mod names;
 mod peers;
+mod rejections;
 mod server;
 mod stream;
 mod validity;

@@ -12,6 +12,7 @@ use weir_env::{BoxStream, Clock, Listener};
 
 use crate::crypto::{EnvTime, provider};
 use crate::names::OnlyNames;
+use crate::rejections::Rejections;
 use crate::stream::Secured;
 use crate::{Error, Material, Reason};
 
@@ -37,6 +38,7 @@ struct Inner {
     auth: ClientAuth,
     names: Vec<String>,
     acceptor: RwLock<TlsAcceptor>,
+    rejections: Arc<Rejections>,
 }
 
 impl Server {
@@ -52,7 +54,7 @@ impl Server {
         names: Vec<String>,
     ) -> Result<Server, Error> {
         let acceptor = RwLock::new(acceptor(&clock, material, auth, &names)?);
-        Ok(Server(Arc::new(Inner { clock, auth, names, acceptor })))
+        Ok(Server(Arc::new(Inner { clock, auth, names, acceptor, rejections: Arc::default() })))
     }
 
     /// Replaces the certificates for new connections.
@@ -70,7 +72,7 @@ impl Server {
     pub fn accept(&self, stream: BoxStream) -> BoxStream {
         let (peer, local) = (stream.peer_addr(), stream.local_addr());
         let acceptor = self.0.acceptor.read().clone();
-        Box::new(Secured::accepting(peer, local, acceptor.accept(stream)))
+        Box::new(Secured::accepting(peer, local, acceptor.accept(stream), self.0.rejections.clone()))
     }
 
     /// A listener whose connections are secured.

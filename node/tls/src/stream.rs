@@ -4,6 +4,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tokio_rustls::{Accept, TlsStream};
 use weir_env::time::{Instant, Sleep, sleep_until};
 use weir_env::{BoxStream, Certificate, Stream};
 
+use crate::rejections::Rejections;
 use crate::{Error, Reason};
 
 /// A handshake that takes longer ends the connection.
@@ -29,9 +31,15 @@ pub(crate) struct Secured {
 
 enum Stage {
     /// The handshake is in progress. It runs on first use, so that a slow client does not block the accept loop.
-    Handshake(Box<(Accept<BoxStream>, Pin<Box<Sleep>>)>),
+    Handshake(Box<Handshake>),
     Open(Box<TlsStream<BoxStream>>),
     Failed(Error),
+}
+
+struct Handshake {
+    accept: Accept<BoxStream>,
+    limit: Pin<Box<Sleep>>,
+    rejections: Arc<Rejections>,
 }
 
 impl Secured {
@@ -45,15 +53,16 @@ impl Secured {
         peer: io::Result<SocketAddr>,
         local: io::Result<SocketAddr>,
         accept: Accept<BoxStream>,
+        rejections: Arc<Rejections>,
     ) -> Secured {
         let limit = Box::pin(sleep_until(Instant::now() + HANDSHAKE_MAX));
-        Secured { stage: Stage::Handshake(Box::new((accept, limit))), peer, local }
+        Secured { stage: Stage::Handshake(Box::new(Handshake { accept, limit, rejections })), peer, local }
     }
 
     /// The connection, once the handshake is done.
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<BoxStream>>>> {
         if let Stage::Handshake(handshake) = &mut self.stage {
-            let (accept, limit) = &mut **handshake;
+            let Handshake { accept, limit, rejections } = &mut **handshake;
             let done = match Pin::new(accept).poll(cx) {
                 Poll::Ready(done) => done.map_err(|e| Error::of_handshake(&e)),
                 Poll::Pending => {
@@ -64,8 +73,7 @@ impl Secured {
             self.stage = match done {
                 Ok(stream) => Stage::Open(Box::new(stream.into())),
                 Err(error) => {
-                    let from = self.peer.as_ref().map_or_else(|_| "?".to_owned(), SocketAddr::to_string);
-                    tracing::info!(from, %error, "rejected a TLS connection");
+                    rejections.log(self.peer.as_ref().ok(), &error);
                     Stage::Failed(error)
                 }
             };

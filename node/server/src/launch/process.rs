@@ -1,8 +1,8 @@
 //! What `weir start` and `weir dev` share: the async runtime, stopping, and the hints after `ready`.
 
 use std::time::Duration;
-use weir_config::Config;
 use weir_config::address::{authority, local_host};
+use weir_config::{Config, TlsAuthClients};
 use weir_env::Env;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::RunningNode;
@@ -16,8 +16,9 @@ const THREAD_STACK_BYTES: usize = 8 << 20;
 
 /// Example commands for connecting to the node from this machine. They are printed after the `ready` line.
 pub(super) fn hints(config: &Config) -> String {
+    let tls_flags = tls_flags(config);
     let target = |port: u16, tls: bool| {
-        let tls = if tls { "--tls " } else { "" };
+        let tls = if tls { &tls_flags } else { "" };
         match &*local_host(&config.bind) {
             "127.0.0.1" => format!("{tls}-p {port}"),
             host => format!("{tls}-h {host} -p {port}"),
@@ -43,6 +44,18 @@ pub(super) fn hints(config: &Config) -> String {
         text.push_str(&format!("  open: {scheme}://{admin}/console/\n"));
     }
     format!("{text}  see:  curl {admin}/metrics")
+}
+
+/// The flags of `redis-cli` for a TLS port, each followed by a space.
+fn tls_flags(config: &Config) -> String {
+    let mut flags = String::from("--tls ");
+    if !config.tls_ca_cert_file.as_os_str().is_empty() {
+        flags.push_str(&format!("--cacert {:?} ", config.tls_ca_cert_file));
+    }
+    if config.tls_auth_clients == TlsAuthClients::Yes {
+        flags.push_str("--cert CERT --key KEY ");
+    }
+    flags
 }
 
 /// The URL of the node's plain port, or else of its client port. `login` is empty, or ends with `@`.
@@ -119,4 +132,17 @@ pub(super) fn run_to_end<T>(
     let ran = runtime.block_on(body);
     runtime.shutdown_timeout(LEAVE_MAX);
     ran
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_for_a_tls_port_names_the_certificates_that_a_client_needs() {
+        let mut config = Config { tls_ca_cert_file: "ca.crt".into(), ..Config::default() };
+        assert!(!hints(&config).contains("--"));
+        (config.tls_port, config.tls_auth_clients) = (config.port, TlsAuthClients::Yes);
+        assert!(hints(&config).contains(r#"-c --tls --cacert "ca.crt" --cert CERT --key KEY -p"#));
+    }
 }
