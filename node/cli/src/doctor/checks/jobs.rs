@@ -25,7 +25,7 @@ pub(super) const STREAM_CHECKS: &[Check<Stream>] =
 pub(super) const GROUP_CHECKS: &[Check<Group>] = &[
     check("failing-jobs", "Jobs fail, and few or none finish", failing_jobs),
     check("unknown-tasks", "Jobs wait for a worker that knows their task", unknown_tasks),
-    check("starved-jobs", "Retries keep all workers busy, so other jobs do not start", starved_jobs),
+    check("starved-jobs", "Only retries start, while other jobs wait", starved_jobs),
     check("dead-letters", "Jobs have failed for good", dead_letters),
     check("lost-jobs", "Jobs were trimmed before their first delivery", lost_jobs),
     check(
