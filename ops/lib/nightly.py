@@ -43,8 +43,7 @@ def steps(first_seed: int) -> list[Step]:
         step("package", 25, "the server installs from its crates", "just --no-deps package"),
         step("install", 25, "the README's install commands, without optimization", f"just profile=dev test-long {INSTALL_TEST}"),
         step("deploy", 20, "the Debian package, the image and the chart", "just deploy-test"),
-        # `planted` covers the skipped tests.
-        step("system", 20, "the system tests, with those too slow for each commit", "just test-system --skip _bugs_are_detected"),
+        step("system", 20, "the system tests, with those too slow for each commit", "just test-system"),
         step("long", 40, "the long cluster tests", "just build-hooks", "ops/setup libraries",
              f'WEIR_BIN="$PWD/target/ci/weir" just profile=dev test-long --skip upgrade:: --skip {INSTALL_TEST}'),
         step("model", 10, "the state machine agrees with the reference model",

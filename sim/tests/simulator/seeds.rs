@@ -102,18 +102,13 @@ fn a_resumed_sweep_remembers_the_marks_that_it_has_reached() {
 }
 
 #[test]
-fn a_cluster_survives_crashes() {
-    passes("failover", "1..2");
+fn a_cluster_survives_the_faults_that_the_swarm_draws() {
+    passes("swarm", "1..4");
 }
 
 #[test]
 fn nothing_is_popped_for_a_silent_node() {
     exercises("silent_node", &["jobs for silent nodes"]);
-}
-
-#[test]
-fn a_sick_node_costs_little() {
-    passes("sick_node", "1..2");
 }
 
 #[test]
@@ -131,21 +126,6 @@ fn late_requests_change_nothing() {
 #[test]
 fn a_removed_node_redirects_its_clients_in_time() {
     passes("remove", "8..12");
-}
-
-#[test]
-fn a_cluster_survives_partitions() {
-    passes("partition", "1..2");
-}
-
-#[test]
-fn a_cluster_survives_power_losses() {
-    passes("power_loss", "1..2");
-}
-
-#[test]
-fn cold_streams_survive_power_losses_during_checkpoints() {
-    passes("cold_streams", "1..3");
 }
 
 #[test]
@@ -389,164 +369,5 @@ mod system {
         expect_status(0, &["meta", "--scenario", "replace", "--seeds", "2..3"]);
         expect_status(0, &["meta", "--scenario", "all_features", "--seeds", "2..3", "--pause"]);
         expect_status(0, &["meta", "--scenario", "standby", "--seeds", "11..12"]);
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn data_movement_bugs_are_detected() {
-        for bug in
-            ["two-owners", "thaw-on-timeout", "repeat-load-step", "ignore-unnamed-keys", "forget-database"]
-        {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn standby_bugs_are_detected() {
-        // The seed determines the episodes and the clocks, so each search starts at one that suits its bug.
-        for (bug, first_seed, invariant) in [
-            ("two-primaries", 1, "one_primary_at_a_time"),
-            ("half-transaction", 1, "standby_shows_"),
-            ("publish-by-section", 1, "standby_shows_source_states"),
-            ("trust-versions", 8, "standby_shows_source_states"),
-            ("follow-rollback", 4, "rollbacks_need_confirmation"),
-            ("lag-without-catalog", 4, "standby_has_functions_and_users"),
-            ("own-clock-after-promotion", 21, "locks_last_their_ttl"),
-            ("standby-shows-expired", 1, "locks_last_their_ttl"),
-        ] {
-            let is_caught = (first_seed..first_seed + 200).any(|seed| {
-                let output =
-                    crate::weir_sim(&["run", "standby", "--seed", &seed.to_string(), "--break", bug]);
-                String::from_utf8_lossy(&output.stdout).contains(&format!("violation: {invariant}"))
-            });
-            assert!(is_caught, "{bug} was not caught by {invariant}");
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn checkpoint_bugs_are_detected() {
-        for bug in ["unsynced-manifest", "delete-referenced-file"] {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn delivery_bugs_are_detected() {
-        for bug in [
-            "lose-dead-letter",
-            "extra-attempt",
-            "constant-backoff",
-            "stale-heartbeat",
-            "forget-fired-token",
-            "snapshot-without-timers",
-            "drop-on-first-ack",
-            "dead-letter-without-wake",
-            "drop-skipped",
-            "keep-deleted-retries",
-            "silent-backoff",
-            "no-refund",
-            "no-alternation",
-            "no-joint-retries",
-            "cancel-skips-dropped",
-            "no-adoption",
-            "ignore-replace",
-            "pause-all-databases",
-        ] {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn key_rate_pause_and_series_bugs_are_detected() {
-        for bug in
-            ["extra-per-key", "short-rate-window", "ignore-ondead", "repeat-occurrence", "series-overlap"]
-        {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn fairness_priority_and_filter_bugs_are_detected() {
-        for bug in ["retries-go-first", "ignore-priority", "filter-by-prefix", "rollback-narrows"] {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn receipt_bugs_are_detected() {
-        for bug in [
-            "stale-receipt-accepted",
-            "guard-applied-twice",
-            "half-a-guarded-transaction",
-            "unlimited-suspects",
-            "early-commit",
-            "return-spends-attempt",
-            "ahead-takes-anything",
-        ] {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn record_bugs_are_detected() {
-        for bug in [
-            "deleted-job-is-done",
-            "commit-after-cancel",
-            "name-outlives-job",
-            "release-early",
-            "release-twice",
-            "stored-jobs-stay-held",
-        ] {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn budget_bugs_are_detected() {
-        for bug in ["full-refuses-commits", "full-refuses-dead-letters", "no-quotas"] {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn deferral_and_repack_bugs_are_detected() {
-        for bug in ["recall-without-keys", "keep-spent-keys", "repack-drops-entry"] {
-            catches(bug);
-        }
-    }
-
-    #[test]
-    #[cfg(debug_assertions)]
-    #[ignore = "system: run by `just test-system`"]
-    fn membership_bugs_are_detected() {
-        for bug in [
-            "reused-raft-id",
-            "rival-group",
-            "early-promotion",
-            "abandoned-joint",
-            "no-fence",
-            "skip-shard-repair",
-        ] {
-            catches(bug);
-        }
     }
 }
