@@ -269,6 +269,12 @@ groups:
         annotations:
           summary: "Shard {{ $labels.shard }}: jobs cannot commit, because {{ $labels.instance }} is full; free memory or disk space"
           runbook_url: docs/runbooks.md#weircommitsrefused
+      - alert: WeirIdsRefused
+        expr: increase(weir_ids_refused_total[2m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }}: {{ $labels.instance }} has too little free memory for a stream's new ids; delete data or raise maxmemory"
+          runbook_url: docs/runbooks.md#weiridsrefused
 
       # --- Standby
       - alert: WeirStandbyBehind

@@ -329,6 +329,7 @@ tests:
       - { series: 'weir_data_charged_bytes{instance="n1"}', values: 50x9 101x9 50x10 }
       - { series: 'weir_memory_limit_bytes{instance="n1"}', values: 100x30 }
       - { series: 'weir_commits_refused_total{instance="n1",shard="0"}', values: 0x9 5+5x9 50x10 }
+      - { series: 'weir_ids_refused_total{instance="n1",shard="0"}', values: 0x7 5+5x1 10x20 }
       - { series: 'weir_group_waiting_for_memory{instance="n1",shard="0",stream="s",group="g"}', values: 0x9 1x9 0x10 }
     alert_rule_test:
       - eval_time: 9m
@@ -336,6 +337,16 @@ tests:
         exp_alerts: []
       - eval_time: 9m
         alertname: WeirOutOfMemory
+        exp_alerts: []
+      - eval_time: 9m
+        alertname: WeirIdsRefused
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1, shard: "0" }
+            exp_annotations:
+              summary: "Shard 0: n1 has too little free memory for a stream's new ids; delete data or raise maxmemory"
+              runbook_url: docs/runbooks.md#weiridsrefused
+      - eval_time: 12m
+        alertname: WeirIdsRefused
         exp_alerts: []
       - eval_time: 11m
         alertname: WeirOutOfMemory

@@ -19,7 +19,7 @@ const LISTED_MAX = 5;
 const ADVICE = /^(unbounded-stream|huge-stream|large-entries|idle-consumers|short-.*)$/;
 
 /** These findings name no stream, but stop jobs on a cluster that is otherwise healthy. */
-const OF_NODES = new Set(["commits-refused", "waiting-fan-outs"]);
+const OF_NODES = new Set(["commits-refused", "waiting-fan-outs", "ids-refused"]);
 
 async function checkAll(previous) {
   // Repeated denials would fill the ACL log.

@@ -138,7 +138,10 @@ impl Calls {
         match self.trial.exceeded_share(&command) {
             // The script keeps the replays that did fit.
             Some(shortage @ (Shortage::Replays | Shortage::KeyReplays)) => shortage.into(),
-            Some(shortage) if !self.is_exempt_from_oom() => self.refuse(shortage.text()),
+            Some(shortage) if !self.is_exempt_from_oom() => {
+                self.trial.note_shortage(shortage);
+                self.refuse(shortage.text())
+            }
             _ if self.trial.is_overdrawn_by(&command) && !self.job.source.has_flag(ALLOW_OOM) => {
                 self.refuse(OUT_OF_MEMORY)
             }

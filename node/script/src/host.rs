@@ -178,6 +178,7 @@ impl Host {
                     if let Some(shortage) = trial.exceeded_share(command)
                         && !exec.steps.iter().any(may_guard) =>
                 {
+                    trial.note_shortage(shortage);
                     Err((End::Memory, shortage.into()))
                 }
                 Step::Op(op) => within_limit(trial.op(op), usage),

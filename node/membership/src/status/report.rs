@@ -74,6 +74,8 @@ pub(super) struct Report {
     pub(super) commits_refused: u64,
     /// Whether it has recently refused a fan-out, because job records fill their share of its memory.
     pub(super) has_waiting_fan_outs: bool,
+    /// Whether it has recently refused a producer, because a stream holds its share of IDs.
+    pub(super) refuses_ids: bool,
     /// By group number.
     pub(super) replicas: BTreeMap<u32, Replica>,
 }
@@ -163,6 +165,7 @@ impl<'a> Reporter<'a> {
             charged_bytes: Some(self.shards.charged_bytes()),
             commits_refused: self.shards.commits_refused(),
             has_waiting_fan_outs: self.shards.has_waiting_fan_outs(),
+            refuses_ids: self.shards.refuses_ids(),
             replicas,
         }
     }

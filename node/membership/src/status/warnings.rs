@@ -176,6 +176,15 @@ impl List<'_> {
                 );
                 self.add("waiting-fan-outs", message);
             }
+            if report.refuses_ids {
+                let message = format!(
+                    "{name} has refused new jobs, timers or idempotent appends in the last minute, because a stream's \
+                     ids are large compared with its free memory: raise maxmemory, or delete other data. Otherwise \
+                     find the stream with `weir streams --sort bytes`, and start its workers, replay or purge its dead \
+                     letters, or lower its IDMP-DURATION"
+                );
+                self.add("ids-refused", message);
+            }
         }
     }
 

@@ -137,9 +137,7 @@ impl BudgetCheck {
                 if must_wait
                     || has_writes_ahead
                         && !checks_commit
-                        && shortage.is_some_and(|shortage| {
-                            !matches!(shortage, Shortage::Promises | Shortage::JobIds)
-                        })
+                        && shortage.is_some_and(|shortage| !shortage.concerns_ids())
                 {
                     waiting = batch.split_off(at);
                     break;

@@ -105,6 +105,8 @@ pub(super) fn refuse(core: &Core, one: Submission, shortage: Shortage) {
     if one.command.is_commit() {
         core.metrics.commits_refused.inc();
         core.refused_fan_outs.note(&one.command, shortage);
+    } else if shortage.concerns_ids() {
+        core.refused_ids.note(1, &core.metrics);
     }
     if let Some(sender) = one.sender {
         sender.send(Answer::Reply { reply: shortage.into(), index: 0 });

@@ -136,6 +136,12 @@ impl Shards {
         self.all().iter().any(|shard| shard.0.core.refused_fan_outs.wait_for_records())
     }
 
+    /// Whether these replicas have recently refused a write, because its stream holds its share of IDs.
+    #[doc(hidden)]
+    pub fn refuses_ids(&self) -> bool {
+        self.all().iter().any(|shard| shard.0.core.refused_ids.is_recent())
+    }
+
     /// Serves [`Rpc::Blocks`](weir_cluster::rpc::Rpc::Blocks) to a verified member.
     ///
     /// # Errors

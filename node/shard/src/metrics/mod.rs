@@ -43,6 +43,9 @@ pub struct ShardMetrics {
     /// Guarded transactions and scripts that were refused for lack of memory or disk space.
     #[doc(hidden)]
     pub commits_refused: Counter,
+    /// Other writes that were refused because their stream holds its share of IDs.
+    #[doc(hidden)]
+    pub ids_refused: Counter,
     /// Lookups for a client of this replica that found the key.
     pub hits: Counter,
     /// Lookups for a client of this replica that did not find the key.
@@ -136,6 +139,7 @@ impl Default for ShardMetrics {
             dead_letters: Counter::default(),
             dead_letter_failures: Counter::default(),
             commits_refused: Counter::default(),
+            ids_refused: Counter::default(),
             hits: Counter::default(),
             misses: Counter::default(),
             script_writes: Counter::default(),

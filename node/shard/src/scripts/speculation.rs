@@ -237,6 +237,7 @@ impl Trials {
             room => room_before.saturating_sub(room),
         };
         self.core.metrics.commits_refused.add(trial.take_refused_commits());
+        self.core.refused_ids.note(trial.take_refused_ids(), &self.core.metrics);
         let tried = trial.take();
         self.core.metrics.script_writes.add(tried.executed_writes());
         Group { tried, has_large_output, has_outgrown, room_taken, ..group }

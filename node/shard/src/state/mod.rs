@@ -17,6 +17,7 @@ pub(crate) mod planted_replies;
 mod proposals;
 pub(crate) mod receipts;
 mod refused_fan_outs;
+mod refused_ids;
 pub(crate) mod seen;
 mod status;
 
@@ -40,6 +41,7 @@ use crate::state::node::NodeContext;
 use crate::state::proposals::Proposals;
 use crate::state::receipts::Receipts;
 use crate::state::refused_fan_outs::RefusedFanOuts;
+use crate::state::refused_ids::RefusedIds;
 use crate::state::seen::SeenTimes;
 use crate::state::status::Status;
 use parking_lot::{Mutex, MutexGuard};
@@ -87,6 +89,7 @@ pub(crate) struct Core {
     /// Wakes the leader's background tasks.
     pub(crate) alarms: Alarms,
     pub(crate) refused_fan_outs: RefusedFanOuts,
+    pub(crate) refused_ids: RefusedIds,
     /// The node's settings and services.
     pub(crate) node: NodeContext,
     pub(crate) metrics: Arc<ShardMetrics>,
@@ -182,6 +185,7 @@ impl Core {
             signals: WaiterSignals::default(),
             alarms: Alarms::default(),
             refused_fan_outs: RefusedFanOuts::default(),
+            refused_ids: RefusedIds::default(),
             node: NodeContext::new(space_low),
             metrics,
         }

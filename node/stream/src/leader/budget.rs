@@ -106,6 +106,12 @@ pub enum Shortage {
 }
 
 impl Shortage {
+    /// Whether a stream gets no new IDs. Other writes then still work, so the node does not count as full.
+    #[doc(hidden)]
+    pub fn concerns_ids(self) -> bool {
+        matches!(self, Shortage::Promises | Shortage::JobIds)
+    }
+
     /// The error reply.
     pub fn text(self) -> &'static str {
         match self {

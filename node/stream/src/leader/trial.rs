@@ -43,6 +43,7 @@ pub struct Trial {
     /// Whether the request adds data on a full node, which only a commit may.
     uses_reserve: bool,
     refused_commits: u64,
+    refused_ids: u64,
     /// The error of a write that the request was refused for lack of space.
     lack_of_space: Option<&'static str>,
     guard: GuardState,
@@ -111,6 +112,7 @@ impl Trial {
             usage: Usage::default(),
             uses_reserve: false,
             refused_commits: 0,
+            refused_ids: 0,
             lack_of_space: None,
             out_of_memory: false,
             guard: GuardState::NotReached,
@@ -209,6 +211,18 @@ impl Trial {
     #[doc(hidden)]
     pub fn take_refused_commits(&mut self) -> u64 {
         core::mem::take(&mut self.refused_commits)
+    }
+
+    /// Records that a write of the request was refused for this `shortage`.
+    #[doc(hidden)]
+    pub fn note_shortage(&mut self, shortage: Shortage) {
+        self.refused_ids += u64::from(shortage.concerns_ids());
+    }
+
+    /// The number of writes since the last call that were refused because their stream holds too many IDs.
+    #[doc(hidden)]
+    pub fn take_refused_ids(&mut self) -> u64 {
+        core::mem::take(&mut self.refused_ids)
     }
 
     /// As [`Budget::exceeded_share`], for the next write of the request.

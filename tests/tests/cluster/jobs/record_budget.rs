@@ -2,7 +2,9 @@
 
 use super::{ONE_SHARD, create_queue, exec, receipts};
 use weir_harness::connection::Connection;
-use weir_harness::testing::{ask, ask_until, ask_value, call, connect, leader_of, plain, script, start};
+use weir_harness::testing::{
+    ask, ask_until, ask_value, call, connect, leader_of, metric, plain, run_weir, script, start,
+};
 
 const CALL: &str = "return redis.call(unpack(ARGV))";
 
@@ -88,4 +90,29 @@ async fn results_move_to_disk_for_a_follower_with_a_lower_limit() {
     for job in [0, 59] {
         assert!(ask(client, &format!("XJOB {{j}} NOTES IDS 1 {job}")).await.contains(&result));
     }
+}
+
+#[tokio::test]
+async fn a_stream_that_refuses_new_ids_is_reported_although_the_node_is_not_full() {
+    const FILL: &str =
+        "for n = 1, 100 do redis.call('XSUBMIT', KEYS[1], 'g', ARGV[1] .. n, 'FIELDS', 1, 'k', 'a') end";
+    let cluster = start(1, ONE_SHARD).await;
+    let client = &mut connect(&cluster, 0).await;
+    create_queue(client).await;
+    script(client, "CONFIG SET maxmemory 2mb => OK").await;
+    let refusals = async || metric(&cluster, 0, "weir_ids_refused_total", &["0"]).await.unwrap();
+    let status = async || run_weir(&cluster, 0, "status --json", 0).await.stdout;
+    assert!(!status().await.contains("ids-refused"));
+
+    let mut round = 0;
+    while call(client, &["EVAL", FILL, "1", "{j}", &format!("{round}-")]).await == "nil" {
+        round += 1;
+    }
+    assert_eq!(refusals().await, 1.0);
+    script(client, "CONFIG SET maxmemory 2000kb => OK\nSET other 1 => OK").await;
+    for reply in in_each_context(client, "XSUBMIT {j} g new FIELDS 1 k a").await {
+        assert!(reply.contains("OOM this stream's"), "{reply}");
+    }
+    assert_eq!(refusals().await, 4.0);
+    assert!(status().await.contains("ids-refused"));
 }

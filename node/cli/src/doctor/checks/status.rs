@@ -3,7 +3,7 @@
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::doctor::report::{Case, Report};
 
-const KNOWN: [(&str, Severity, &str); 37] = [
+const KNOWN: [(&str, Severity, &str); 38] = [
     ("no-quorum", Critical, "A Raft group has lost its majority"),
     ("no-leader", Critical, "A Raft group has no leader"),
     ("checksum-mismatch", Critical, "Replicas hold different data"),
@@ -29,6 +29,7 @@ const KNOWN: [(&str, Severity, &str); 37] = [
     ("zones", Warning, "The loss of one zone would stop a shard"),
     ("low-headroom", Warning, "A node has no room to take over from another"),
     ("waiting-fan-outs", Warning, "Jobs that submit other jobs wait for memory"),
+    ("ids-refused", Warning, "A stream accepts no new jobs, timers or idempotent appends"),
     ("cluster-time-offset", Warning, "Cluster time differs from the clocks"),
     ("not-finalized", Warning, "An upgrade is unfinished"),
     ("archive-failing", Warning, "The archive cannot be written"),

@@ -48,6 +48,8 @@ pub(super) fn metrics(node: &Node, page: &mut Page, shard: &ShardHandle) {
     page.counter("weir_dead_letter_failures_total", help, labels, m.dead_letter_failures.get());
     let help = "Guarded commits that this node refused as the leader, because its reserve was used up.";
     page.counter("weir_commits_refused_total", help, labels, m.commits_refused.get());
+    let help = "New jobs, timers and idempotent appends refused because their stream's IDs fill its share of memory.";
+    page.counter("weir_ids_refused_total", help, labels, m.ids_refused.get());
     page.counter("weir_snapshots_total", "Snapshots taken.", labels, m.snapshots.get());
     page.counter(
         "weir_snapshot_installs_total",
