@@ -35,6 +35,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Whether a running node has found a damaged block file, and has not repaired it yet.
+    pub(crate) fn has_damaged_files(&self) -> bool {
+        let mut replicas = self.running().flat_map(|node| node.shards.all());
+        self.machines.iter().any(|machine| machine.blocks_damaged.get())
+            && replicas.any(|replica| replica.block_stats().damaged_files > 0)
+    }
+
     /// The number of block files on all running nodes.
     pub(crate) fn block_files(&self) -> u64 {
         self.running().flat_map(|node| node.shards.all()).map(|replica| replica.block_stats().files).sum()

@@ -19,6 +19,15 @@ pub(crate) struct Health {
     recovers_by: Duration,
     /// The last time at which a fault was active, or a node knew no serving leader of a shard during a recovery.
     unsettled_at: Duration,
+    /// The latest period in which a node knew of a damaged block file.
+    damage: Option<Damage>,
+}
+
+/// A block file is damaged from its fault until its repair, which begins only once a read has found it.
+struct Damage {
+    found_at: Duration,
+    seen_at: Duration,
+    is_repaired: bool,
 }
 
 impl Health {
@@ -40,6 +49,23 @@ impl Health {
 
     pub(crate) fn note_unsettled(&mut self, at: Duration) {
         self.unsettled_at = self.unsettled_at.max(at);
+    }
+
+    /// Records whether any node knows of a damaged block file.
+    pub(crate) fn note_damage(&mut self, now: Duration, is_damaged: bool) {
+        match &mut self.damage {
+            Some(damage) if !is_damaged => damage.is_repaired = true,
+            Some(damage) if !damage.is_repaired => damage.seen_at = now,
+            _ if is_damaged => self.damage = Some(Damage { found_at: now, seen_at: now, is_repaired: false }),
+            _ => {}
+        }
+    }
+
+    /// Whether a script may have failed to read a file, whose repair is allowed `repair_max`.
+    pub(crate) fn awaits_repair(&self, now: Duration, grace: Duration, repair_max: Duration) -> bool {
+        self.damage.as_ref().is_some_and(|damage| {
+            now <= damage.seen_at + grace && now <= self.recovers_by.max(damage.found_at + repair_max)
+        })
     }
 
     /// Checks a transient error that a client has just received. It may have been on its way for `grace`.
@@ -64,6 +90,19 @@ mod tests {
         health.excuse(Duration::from_secs(2));
         assert!(health.check(Duration::from_secs(4), Duration::ZERO, error).is_ok());
         assert!(health.check(Duration::from_secs(6), Duration::ZERO, error).is_err());
+    }
+
+    #[test]
+    fn a_damaged_file_is_excused_only_until_its_repair_is_done_or_overdue() {
+        let (mut health, at) = (Health::default(), Duration::from_secs);
+        let awaits = |health: &Health, now| health.awaits_repair(at(now), at(1), at(9));
+        assert!(!awaits(&health, 0));
+        health.note_damage(at(10), true);
+        health.note_damage(at(11), false);
+        assert!(awaits(&health, 11) && !awaits(&health, 12));
+        health.note_damage(at(20), true);
+        health.note_damage(at(30), true);
+        assert!(awaits(&health, 29) && !awaits(&health, 30));
     }
 
     #[test]

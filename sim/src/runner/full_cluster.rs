@@ -14,6 +14,7 @@ use weir_checker::{
     history::History,
 };
 use weir_store::{GroupId, Wal, WalOptions};
+use weir_stream::cold::Unreadable;
 
 use crate::{
     cluster::{Cluster, SEGMENT_BYTES, health::HealthWatch, liveness::Monitor, stored},
@@ -335,9 +336,14 @@ impl Run {
         if self.health.is_recovering(now) && !self.cluster.is_settled() {
             self.health.note_unsettled(now);
         }
+        self.health.note_damage(now, self.cluster.has_damaged_files());
         let Some(error) = self.stage.recorder.take_transient_error() else { return Ok(()) };
+        let grace = HANDOVER_MAX + self.stage.write_time * 2;
+        if self.health.awaits_repair(now, grace, recovery) && error.contains(&Unreadable.to_string()) {
+            return Ok(());
+        }
         self.health
-            .check(now, HANDOVER_MAX + self.stage.write_time * 2, &error)
+            .check(now, grace, &error)
             .map_err(|text| self.cluster.violation(no_transient_errors::NAME, text))
     }
 
