@@ -8,7 +8,7 @@ import random
 from collections import deque, namedtuple
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
 import pytest
@@ -257,6 +257,17 @@ def test_an_enum_member_that_cannot_be_restored_causes_a_warning(hint, value, ca
 def test_a_value_outside_a_union_is_converted_to_its_annotation(caplog) -> None:
     arrived = as_argument(tuple[Debit, Credit, Literal["orange"]], (Credit(1), Credit(1), Color.ORANGE))[0]
     assert list(map(type, arrived)) == [Debit, Credit, str] and not caplog.records
+
+
+def test_a_union_changes_no_other_position(caplog) -> None:
+    class Booking(TypedDict):
+        fee: Debit
+        amount: Debit | Credit
+
+    arrived = as_argument(Booking, {"amount": Credit(1), "fee": Debit(1)})[0]
+    assert (type(arrived["fee"]), type(arrived["amount"])) == (Debit, Credit)
+    arrived = as_argument(tuple[float, Width, Low | High, Height | str], (Low.ONE, Height(1), High.ONE, "a"))[0]
+    assert list(map(type, arrived)) == [float, Width, High, str] and not caplog.records
 
 
 def test_a_model_that_asks_for_the_values_of_enums_gets_them(caplog):

@@ -7,6 +7,7 @@ a kind and its arguments. A step of a path is the name of a field, or a position
 import copy
 import dataclasses
 import functools
+import itertools
 import json
 import sys
 from collections import deque
@@ -28,30 +29,37 @@ class Repairs:
     def __init__(self, adapter: TypeAdapter[Any]) -> None:
         self.classes = {name_of(each): each for each in classes_in(adapter.core_schema)}
         """A job can name no other class than those in the annotation."""
-        self.choices = {
-            each
+        self.rivals = {
+            pair
             for part in parts_of(adapter.core_schema)
             if part.get("type") in ("union", "literal")
-            for each in choices_of(part, adapter.core_schema)
+            for pair in itertools.permutations({tuple, *choices_of(part, adapter.core_schema)}, 2)
+            if pair[0] is not tuple
         }
-        """The enums and named tuples that are members of a union or a literal."""
+        """The pairs of enums or named tuples that are members of the same union or literal, or of one and `tuple`."""
         self.uses_enum_values = False
         """The setting of the model whose fields are being compared."""
 
     def keep_choices(self, given: Any, valid: Any) -> Any:
-        """Validation can replace such a value with an equal one of another member. This undoes that."""
-        if not self.choices or given is valid:
+        """Validation can replace a value with an equal one of a rival class. This undoes that."""
+        if not self.rivals or given is valid:
             return valid
-        if type(given) is not type(valid) and type(given) in self.choices and given == valid:
+        if (type(given), type(valid)) in self.rivals and given == valid:
             return given
         if isinstance(valid, set | frozenset):
             equals = {each: each for each in valid}
             return type(valid)(self.keep_choices(each, equals[each]) for each in given) if given == valid else valid
+        if isinstance(valid, dict):
+            if not isinstance(given, dict) or given.keys() != valid.keys():
+                return valid
+            # Validation puts the items of a TypedDict in the order of its fields.
+            keys = {key: key for key in given}
+            given = {keys[key]: given[key] for key in valid}
+            if type(valid) is dict:
+                valid = dict(zip(map(self.keep_choices, given, valid), valid.values(), strict=True))
         items, others = items_of(given), items_of(valid)
         if not items or not others or items.keys() != others.keys():
             return valid
-        if type(valid) is dict and isinstance(given, dict):
-            valid = dict(zip(map(self.keep_choices, given, valid), valid.values(), strict=True))
         kept = {step: self.keep_choices(item, others[step]) for step, item in items.items()}
         replaced = {step: item for step, item in kept.items() if item is not others[step]}
         return with_items(valid, replaced) if replaced else valid
