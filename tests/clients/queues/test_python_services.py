@@ -90,3 +90,22 @@ def test_the_command_prints_each_log_line_of_django_once(app, queue, tmp_path, d
     """
     log = start(app, source, "--django=settings", "--drain").finish().log
     assert [log.count(each) for each in ("state=RUNNING", "state=SUCCESSFUL", "started with")] == [1, 1, 1]
+
+
+def test_the_command_runs_no_log_filter_twice(app) -> None:
+    source = """
+    import itertools, logging
+    from weir_queue import Queue
+
+    calls, handler, logger = itertools.count(), logging.StreamHandler(), logging.getLogger("app")
+    handler.addFilter(lambda _: next(calls) % 2)
+    logger.addHandler(handler)
+    queue = Queue(URL, NAME)
+    queue.add({})
+
+    @queue.worker()
+    def handle(job):
+        for _ in range(10):
+            logger.warning("sampled")
+    """
+    assert start(app, source, "--drain").finish().log.splitlines().count("sampled") == 5

@@ -120,7 +120,9 @@ def is_printed(record: logging.LogRecord) -> bool:
     while logger.parent:
         for handler in logger.handlers:
             is_console = isinstance(handler, logging.StreamHandler) and handler.stream is sys.stderr
-            if is_console and record.levelno >= handler.level and handler.filter(record):
+            # Other filters may count their calls, so they must not run twice.
+            is_known = all(type(each).__name__ == "RequireDebugTrue" for each in handler.filters)
+            if is_console and is_known and record.levelno >= handler.level and handler.filter(record):
                 return True
         logger = logger.parent
     return False
