@@ -180,8 +180,8 @@ impl List<'_> {
                 let message = format!(
                     "{name} has refused new jobs, timers or idempotent appends in the last minute, because a stream's \
                      ids are large compared with its free memory: raise maxmemory, or delete other data. Otherwise \
-                     find the stream with `weir streams --sort bytes`, and start its workers, replay or purge its dead \
-                     letters, or lower its IDMP-DURATION"
+                     find the stream with `weir streams --sort bytes`, and start its workers, or replay or purge its \
+                     dead letters. A job's id is freed 100 s after its end, and other ids after IDMP-DURATION"
                 );
                 self.add("ids-refused", message);
             }

@@ -150,3 +150,18 @@ async fn trimming_is_noticed_for_a_group_that_never_read() {
     let report = doctor(&cluster, "").await;
     assert!(found_on(&report, "stream").contains("trimmed-unread s"), "{report:#}");
 }
+
+#[tokio::test]
+async fn no_remedy_trims_a_queue_that_waits_for_its_first_worker() {
+    let mut cluster = prepare(1, "--plain-port {plain-port} --maxmemory 8mb");
+    cluster.set_variable(0, "WEIR_TEST_CACHE", "1000000000");
+    cluster.start_all().await.unwrap();
+    let plain = &mut plain(&cluster, 0).await;
+    run_all(plain, vec![format!("XADD q * a {}", "x".repeat(1000)); 4500]).await;
+    run_all(plain, ["XCFGSET q RETAIN-UNACKED yes"]).await;
+    let report = doctor(&cluster, "").await;
+    for code in ["huge-stream", "unbounded-stream"] {
+        let remedy = cases(&report, code)[0]["remedy"].as_str().unwrap();
+        assert!(remedy.contains("start its workers") && !remedy.contains("MAXLEN"), "{remedy}");
+    }
+}

@@ -32,7 +32,8 @@ fn is_nearly_full(used: u64, limit: u64) -> bool {
 
 fn memory_full(node: &Node, _: &Context) -> Verdict {
     let remedy = "add memory or nodes, delete keys, or let workers drain the largest streams (`weir streams --sort bytes`). \
-         Trim a queue only with ACKED, which keeps its unfinished jobs. Empty queues keep their job IDs for IDMP-DURATION";
+         Trim a queue only if it has a group, and with ACKED, which then keeps its unfinished jobs. \
+         Empty queues keep their job IDs for IDMP-DURATION";
     let (data, maxmemory) = (node.charged_bytes()?, node.field("maxmemory")?);
     if is_nearly_full(data, maxmemory) {
         let evidence = format!(

@@ -29,7 +29,7 @@ const KNOWN: [(&str, Severity, &str); 38] = [
     ("zones", Warning, "The loss of one zone would stop a shard"),
     ("low-headroom", Warning, "A node has no room to take over from another"),
     ("waiting-fan-outs", Warning, "Jobs that submit other jobs wait for memory"),
-    ("ids-refused", Warning, "A stream accepts no new jobs, timers or idempotent appends"),
+    ("ids-refused", Warning, "A stream has refused new jobs, timers or idempotent appends"),
     ("cluster-time-offset", Warning, "Cluster time differs from the clocks"),
     ("not-finalized", Warning, "An upgrade is unfinished"),
     ("archive-failing", Warning, "The archive cannot be written"),

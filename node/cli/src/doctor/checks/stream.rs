@@ -18,6 +18,9 @@ const GROWING_WITHIN: Duration = Duration::from_secs(86_400);
 const LARGE_ENTRY_BYTES: u64 = 64 << 10;
 /// The default size of a whole log entry.
 const HUGE_ENTRY_BYTES: u64 = 1 << 20;
+/// The remedy for a queue without a group. Even a trim with ACKED would delete its jobs.
+const START_WORKERS: &str =
+    "start its workers, or create its group. Do not trim it, because all its entries still wait";
 
 pub(super) const CHECKS: &[Check<Stream>] = &[
     check("unbounded-stream", "A stream grows and is never trimmed", unbounded_stream),
@@ -53,14 +56,14 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
         let bound = format!("run `XCFGSET {key} RETAIN-MAXLEN n` with the MAXLEN from `weir size`, or set RETAIN-BYTES");
         let (cause, remedy) = match (details.drops_acknowledged, row.group_count) {
             (false, _) => ("it has no retention", bound),
-            (true, 0) => ("it has no group for RETAIN-UNACKED to follow", format!("create its group, or {bound}")),
+            (true, 0) => ("it has no group for RETAIN-UNACKED to follow", START_WORKERS.to_owned()),
             (true, _) if stream.skipped.as_ref().is_ok_and(|skipped| *skipped > row.length / 2) => (
                 "it keeps entries that no group will deliver",
-                format!("see the finding skipped-entries. As a last bound, {bound}"),
+                format!("see the finding skipped-entries. As a last bound, which drops unfinished entries too, {bound}"),
             ),
             (true, _) => (
                 "it keeps its entries for a group that has not acknowledged them",
-                format!("find that group with `weir streams`, and start its consumers or destroy it. As a last bound, {bound}"),
+                format!("find that group with `weir streams`, and start its consumers or destroy it. As a last bound, which drops unfinished entries too, {bound}"),
             ),
         };
         let (length, added) = (HumanCount(row.length), HumanCount(row.entries_added));
@@ -77,7 +80,9 @@ fn huge_stream(stream: &Stream, context: &Context) -> Verdict {
         let evidence = format!("it takes {usage}, and more nodes cannot share one stream");
         // Without ACKED, the trim would drop entries that a group still has to process.
         let acked = if row.group_count > 0 { " ACKED" } else { "" };
+        let is_queue = stream.details.as_ref().is_ok_and(|details| details.drops_acknowledged);
         let remedy = match row.length {
+            1.. if is_queue && row.group_count == 0 => format!("add {resource}, or {START_WORKERS}"),
             0 => format!(
                 "it has no entries, so add {resource}, cancel timers, or shorten how long it remembers IDs with \
                  `XCFGSET {key} IDMP-DURATION seconds`, which forgets the current ones"
