@@ -1,7 +1,7 @@
 //! What goes wrong during a run: a schedule drawn from the seed, and how each fault is done to a cluster.
 
 use anyhow::{Context, Result, anyhow, ensure};
-use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use std::fmt;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};

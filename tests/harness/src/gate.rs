@@ -3,7 +3,7 @@
 //! A partition loses bytes. A gate only makes them late, so a node can get old replies while it hears no news.
 //! [`crate::proxy::serve_gated`] passes its connections through gates.
 
-use rand::{RngExt, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};

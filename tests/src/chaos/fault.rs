@@ -10,7 +10,7 @@ use super::world::World;
 use crate::faults;
 use anyhow::Result;
 use clap::ValueEnum;
-use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
+use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use std::fmt;
 use std::time::Duration;
 use tokio::time::sleep;

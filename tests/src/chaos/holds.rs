@@ -3,7 +3,7 @@
 use super::world::World;
 use crate::late_replies::{Read, Schedule};
 use anyhow::Result;
-use rand::{RngExt, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -5,7 +5,7 @@
 use super::holds;
 use super::world::World;
 use anyhow::{Context, Result, ensure};
-use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
+use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use weir_checker::history::Recorder;

@@ -2,7 +2,7 @@
 
 use super::network::{PORT, pair};
 use anyhow::{Context, Result};
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{net::IpAddr, ops::Range};

@@ -11,7 +11,7 @@ use crate::linearizability::{log::Log, workload::Workload};
 use crate::report::longest_gap;
 use crate::workload::{self, Clients, Crowd, Stage};
 use anyhow::{Context, Result, anyhow, bail};
-use rand::{RngExt, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use super::proxy::{Proxies, Weather};
 use super::sandbox;
 use crate::linearizability::log::Log;
 use anyhow::{Context, Result, anyhow, ensure};
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@
 use super::log::{Client, Log};
 use anyhow::{Context, Result};
 use rand::seq::IndexedRandom;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! pending entries, or claims those of other consumers.
 
 use super::{GROUPS, Stage, line, pause_after, pick};
-use rand::{RngExt, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use weir_checker::history::{Id, Outcome, What};

@@ -7,7 +7,7 @@ mod stubborn;
 mod waiter;
 
 use anyhow::{Context, Result, anyhow};
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,7 +2,7 @@
 //! token, as an application without idempotent appends would do. The checker tracks each attempt.
 
 use super::{Stage, add_line, pause_after, pick};
-use rand::RngExt;
+use rand::Rng;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};

@@ -2,7 +2,7 @@
 //! READONLY connection they may lag, but must see no gaps.
 
 use super::{Stage, line, pause_after, pick};
-use rand::RngExt;
+use rand::Rng;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use weir_checker::history::{Id, Outcome, What};

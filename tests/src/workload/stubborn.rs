@@ -4,7 +4,7 @@
 //! gets its reply after the pause, and that reply must be at least as fresh as the moment of the request.
 
 use super::{GROUPS, Stage, add_line, line, pick};
-use rand::{RngExt, rngs::StdRng};
+use rand::{Rng, rngs::StdRng};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;

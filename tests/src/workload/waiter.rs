@@ -1,7 +1,7 @@
 //! Sends XADD and then WAIT on the same connection. The number of replicas that WAIT returns must be true.
 
 use super::{Stage, add_line, line, pause_after, pick};
-use rand::RngExt;
+use rand::Rng;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use weir_checker::history::{Outcome, What};

@@ -2,7 +2,7 @@
 
 use super::{VALUE_BYTES, block_files, number, start_limited, total, value, wait_cold};
 use anyhow::Result;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::collections::BTreeSet;
 use std::io::Write;
 use weir_harness::connection::{Connection, show};

@@ -1,7 +1,7 @@
 //! A link that holds single directions of its connections and releases them in parts, while clusters pause.
 
 use super::*;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
 use weir_harness::connection::Connection;
