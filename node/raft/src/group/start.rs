@@ -144,7 +144,8 @@ impl Group {
         .await
         .map_err(|error| Error::Storage(error.to_string()))?;
         let lost_tail = LostTail::new(me, id, log.clone(), floor.map(log_id));
-        let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
+        let reversions =
+            Arc::new(Reversions::new(id, log.may_lose_tail(), peers.rollback_suspects().clone()));
         let pins = Arc::new(LogPins::default());
         let late_acks = Arc::new(LateAcks::default());
         let copy_limit = Arc::<crate::replication::throttle::CopyLimit>::default();

@@ -6,6 +6,7 @@
 //! committed through its acknowledgement may now be on too few nodes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ use weir_store::{GroupId, LogPosition};
 
 use crate::NodeId;
 use crate::protocol::types::{LogId, position};
+use crate::transport::rollback_suspects::RollbackSuspects;
 
 /// How long an announcement is valid. A replica that lost its tail repeats it more often than this until it has caught
 /// up.
@@ -40,6 +42,7 @@ pub(crate) struct Reversions {
     /// The highest entry that each follower has acknowledged. It is kept after this node stops leading, as evidence for
     /// detecting a rollback.
     acknowledged: Mutex<BTreeMap<NodeId, LogPosition>>,
+    suspects: Arc<RollbackSuspects>,
 }
 
 #[derive(Default)]
@@ -50,8 +53,8 @@ struct Seen {
 }
 
 impl Reversions {
-    pub(crate) fn new(group: GroupId, possible: bool) -> Self {
-        Self { group, possible, peers: Mutex::default(), acknowledged: Mutex::default() }
+    pub(crate) fn new(group: GroupId, possible: bool, suspects: Arc<RollbackSuspects>) -> Self {
+        Self { group, possible, peers: Mutex::default(), acknowledged: Mutex::default(), suspects }
     }
 
     /// Records a follower's reply to an append. Heartbeat replies do not count, as they do not wait for the WAL.
@@ -83,6 +86,7 @@ impl Reversions {
         if self.possible && known {
             return Ok(());
         }
+        self.suspects.add(peer);
         let since = *seen.refused_since.get_or_insert_with(Instant::now);
         if !seen.logged && (!self.possible || since.elapsed() > SILENT_FOR) {
             seen.logged = true;
@@ -115,7 +119,7 @@ mod tests {
     #[test]
     fn a_follower_may_lose_entries_only_if_it_announced_that_and_the_mode_allows_it() {
         let entry = log_id(LogPosition::new(1, 7));
-        let weak = Reversions::new(GroupId(1), true);
+        let weak = Reversions::new(GroupId(1), true, Arc::default());
         assert!(weak.check(2, &entry).is_err());
         weak.announced(2, true);
         assert!(weak.check(2, &entry).is_ok());
@@ -123,7 +127,7 @@ mod tests {
         weak.announced(2, false);
         assert!(weak.check(2, &entry).is_err());
 
-        let always = Reversions::new(GroupId(1), false);
+        let always = Reversions::new(GroupId(1), false, Arc::default());
         always.announced(2, true);
         assert!(always.check(2, &entry).is_err());
     }

@@ -12,6 +12,7 @@ pub(crate) mod handler;
 pub(crate) mod latency;
 pub(crate) mod peers;
 pub(crate) mod progress;
+pub(crate) mod rollback_suspects;
 pub(crate) mod shared_calls;
 pub(crate) mod vitals;
 pub(crate) mod watchdog;

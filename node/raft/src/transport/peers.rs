@@ -33,6 +33,7 @@ use crate::transport::grpc::{
     NO_GROUP, RawCodec, method,
 };
 use crate::transport::latency::{Local, Path, excess};
+use crate::transport::rollback_suspects::RollbackSuspects;
 use crate::transport::shared_calls::PART_BYTES_MAX;
 use crate::transport::vitals::{DiskSpeed, LinkSpeed};
 use crate::transport::watchdog::metered;
@@ -63,6 +64,7 @@ struct Inner {
     by_addr: RwLock<BTreeMap<String, Arc<Connection>>>,
     local: Arc<Local>,
     made: Instant,
+    suspects: Arc<RollbackSuspects>,
 }
 
 #[derive(Clone)]
@@ -96,6 +98,7 @@ impl Peers {
             by_addr: RwLock::default(),
             local: Arc::default(),
             made: Instant::now(),
+            suspects: Arc::default(),
         }))
     }
 
@@ -115,6 +118,17 @@ impl Peers {
 
     pub(crate) fn path(&self, to: NodeId) -> Arc<Path> {
         self.peer(to).dialer.path.clone()
+    }
+
+    pub(crate) fn rollback_suspects(&self) -> &Arc<RollbackSuspects> {
+        &self.0.suspects
+    }
+
+    /// Waits until a peer lacks log entries that it has acknowledged to a leader on this node, and returns that peer. It is
+    /// returned again for as long as that lasts. Only one task may wait here.
+    #[doc(hidden)]
+    pub async fn next_rollback_suspect(&self) -> NodeId {
+        self.0.suspects.next().await
     }
 
     /// Waits until a connection to the peer closes, as happens when its process exits. Returns at once if one has

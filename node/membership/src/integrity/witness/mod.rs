@@ -2,6 +2,9 @@
 //!
 //! There are two kinds of evidence. A synced WAL position covers all groups and roles, but is up to one exchange old.
 //! A follower's acknowledgement is exact, but only its leader has it. Both are proofs, so one peer is enough.
+//!
+//! A node normally gets the evidence against it by asking. It may be unable to call its peers, so a leader that finds
+//! acknowledged entries missing also sends it.
 
 mod evidence;
 mod file;
@@ -22,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
 use weir_cluster::Error;
 use weir_cluster::identity::DataDir;
 use weir_cluster::level::Feature;
@@ -49,6 +53,14 @@ struct Request {
     seen: Option<Mark>,
 }
 
+/// A request to a node that seems to have gone back in time. Releases up to 0.1.4 read only the request.
+#[derive(Serialize, Deserialize)]
+struct RequestWithEvidence {
+    request: Request,
+    /// The evidence that the caller has about the receiver.
+    evidence: Evidence,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Reply {
     /// The evidence that the receiver has about the caller.
@@ -72,6 +84,8 @@ pub struct Witness {
     record: Mutex<Record>,
     /// The replica that each peer is known to run, by peer and Raft group.
     incarnations: Mutex<BTreeMap<(NodeId, u32), Incarnation>>,
+    /// The last evidence that a peer has sent unasked.
+    received: watch::Sender<Option<(NodeId, Evidence)>>,
     /// The message for the operator, set once this node is fenced.
     fenced: OnceLock<String>,
 }
@@ -101,6 +115,7 @@ impl Witness {
             run_stored: AtomicBool::new(false),
             record: Mutex::new(record),
             incarnations: Mutex::default(),
+            received: watch::Sender::new(None),
             fenced: OnceLock::new(),
         })
     }
@@ -130,6 +145,8 @@ impl Witness {
                 biased;
                 () = self.keep_saved(closing) => {}
                 () = self.keep_exchanging() => {}
+                () = self.keep_notifying_suspects() => {}
+                () = self.keep_checking_received() => {}
             }
         })
     }
@@ -141,6 +158,9 @@ impl Witness {
     pub fn serve(&self, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
         let Request { seen } = codec::decode(payload).map_err(|error| error.to_string())?;
         self.check_mark(from, seen);
+        if let Ok(RequestWithEvidence { evidence, .. }) = codec::decode(payload) {
+            self.received.send_replace(Some((from, evidence)));
+        }
         if let Some(message) = self.fenced.get() {
             return Err(message.clone());
         }
@@ -206,15 +226,41 @@ impl Witness {
         }
     }
 
-    async fn exchange(&self, peer: NodeId) {
-        let Some(reply) = self.ask(peer).await else { return };
-        for (id, seen) in reply.evidence.acknowledged {
+    /// Sends each suspect its evidence at once, so that it is fenced before it votes in another group.
+    async fn keep_notifying_suspects(&self) {
+        loop {
+            let peer = self.peers.next_rollback_suspect().await;
+            let evidence = self.collect(peer);
+            let request = RequestWithEvidence { request: Request { seen: evidence.mark }, evidence };
+            // If the call fails, the next refused append repeats it.
+            let _ = self.peers.call(peer, Rpc::Witness.number(), codec::encode(&request), CALL_TIMEOUT).await;
+        }
+    }
+
+    async fn keep_checking_received(&self) {
+        let mut received = self.received.subscribe();
+        received.mark_changed();
+        while received.changed().await.is_ok() {
+            let latest = received.borrow_and_update().clone();
+            if let Some((peer, evidence)) = latest {
+                self.check_running_replicas(peer, &evidence).await;
+            }
+        }
+    }
+
+    async fn check_running_replicas(&self, peer: NodeId, evidence: &Evidence) {
+        for (&id, &seen) in &evidence.acknowledged {
             if let Some(group) = self.groups.get(GroupId(id))
                 && replicas::running_lost(&group, seen).await
             {
                 self.fence(peer, &replicas::describe(group.id(), seen));
             }
         }
+    }
+
+    async fn exchange(&self, peer: NodeId) {
+        let Some(reply) = self.ask(peer).await else { return };
+        self.check_running_replicas(peer, &reply.evidence).await;
         for (id, log) in reply.logs {
             let known = self.incarnations.lock().get(&(peer, id)).is_some_and(|known| known.log == log);
             if !known
@@ -319,5 +365,19 @@ impl Witness {
         let mut record = self.record.lock();
         record.peers.retain(|peer, _| members.contains_key(peer));
         record.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn evidence_is_an_optional_suffix_of_a_request() {
+        let plain = codec::encode(&Request { seen: None });
+        assert!(codec::decode::<RequestWithEvidence>(&plain).is_err());
+        let request = RequestWithEvidence { request: Request { seen: None }, evidence: Evidence::default() };
+        let extended = codec::encode(&request);
+        assert!(extended.starts_with(&plain) && codec::decode::<Request>(&extended).is_ok());
     }
 }
