@@ -232,6 +232,11 @@ impl Cluster {
         self.leader_in(self.active_side, shard)
     }
 
+    /// Whether a running node leads any shard.
+    pub(crate) fn has_shard_leader(&self) -> bool {
+        self.running().flat_map(|node| node.shards.all()).any(|replica| replica.serving())
+    }
+
     /// A machine whose replica does not lead `shard`.
     pub(crate) fn follower_of(&self, shard: u32) -> Option<usize> {
         let leader = self.leader_of(shard)?;

@@ -219,8 +219,10 @@ impl Operator {
             Action::Backup(machine) => {
                 _ = self.backups.insert(machine, cluster.world.nodes[machine].disk.copy())
             }
-            Action::Restore { machine, replace, .. } => {
-                tamper(machine, cluster).restore(&self.backups[&machine]);
+            Action::Restore { machine, replace, needs_leader, .. } => {
+                if !needs_leader || cluster.has_shard_leader() {
+                    tamper(machine, cluster).restore(&self.backups[&machine]);
+                }
                 cluster.machines[machine].config.borrow_mut().replace = replace;
                 injector.unpark(machine, cluster);
             }

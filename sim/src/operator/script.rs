@@ -64,6 +64,9 @@ pub(crate) enum Action {
     /// have no evidence yet, and the node may catch up instead.
     Restore {
         must_fence: bool,
+        /// Keeps the current directory unless another node leads a shard. Only a leader can notice a short rollback.
+        #[serde(default)]
+        needs_leader: bool,
         machine: usize,
         replace: bool,
     },
@@ -139,7 +142,7 @@ mod tests {
     #[test]
     fn an_unknown_machine_and_a_restore_without_a_backup_are_refused() {
         let validate = |actions| Script { actions, ..Script::default() }.validate(3);
-        let restore = Action::Restore { machine: 2, replace: false, must_fence: true };
+        let restore = Action::Restore { machine: 2, replace: false, must_fence: true, needs_leader: false };
         assert!(validate(vec![Action::Join(3)]).unwrap_err().to_string().contains("the last one is 2"));
         assert!(validate(vec![restore.clone()]).unwrap_err().to_string().contains("earlier Backup"));
         assert_eq!(validate(vec![Action::Backup(2), restore]), Ok(()));

@@ -37,7 +37,7 @@ pub(super) fn add(script: &mut Builder) {
     // Often long enough for the witness to step down.
     script.sleep(0..1200);
     let replace = script.chance(0.3);
-    script.push(Action::Restore { machine: stale, replace, must_fence });
+    script.push(Action::Restore { machine: stale, replace, must_fence, needs_leader: false });
 
     if script.chance(0.7) {
         // The other two would be a majority without those writes.
@@ -68,7 +68,7 @@ fn restore_without_calls(stale: usize, script: &mut Builder) {
     let sickness = Sickness::CannotCall { refused: true };
     script.push(Action::Inject(Fault::Sick { who: Who::Node(stale), sickness, ms: 1500 }));
     script.stop(stale);
-    script.push(Action::Restore { machine: stale, replace: false, must_fence: false });
+    script.push(Action::Restore { machine: stale, replace: false, must_fence: false, needs_leader: true });
     script.stop(stale);
     script.replace(stale, stale);
     script.push(Action::Converge);
