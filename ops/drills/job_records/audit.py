@@ -84,8 +84,9 @@ def names(journal: Journal, stored: Stored) -> Iterator[str]:
 
 def releases(journal: Journal, stored: Stored) -> Iterator[str]:
     for job, record in stored.jobs.items():
-        # Expiry also deletes the entry of a running job, which may still succeed.
-        may_be_deleted = record.state == "cancelled" or record.is_past_expiry
+        # Expiry also deletes the entry of a running job, which may still succeed, and that of a dead one.
+        expired_when_dead = record.state == "dead" and record.has_expired_since
+        may_be_deleted = record.state == "cancelled" or record.is_past_expiry or expired_when_dead
         if stored.entries[job] != [record.entry] and (stored.entries[job] or not may_be_deleted):
             yield f"{record} has the entries {stored.entries[job]}"
         inputs = [stored.jobs[each] for each in journal.submissions.get(job, CHILD).after]

@@ -1,6 +1,7 @@
 """Reads what the producer saw, and what the server holds after the run."""
 
 import json
+import time
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -33,6 +34,7 @@ class Record(NamedTuple):
     attempt: int
     ended: int
     is_past_expiry: bool
+    has_expired_since: bool
     result: str | None
 
 
@@ -92,6 +94,7 @@ def parse_record(fields: dict[str, Any]) -> Record:
         attempt=fields["attempt"],
         ended=fields["ended"],
         is_past_expiry=bool(fields["expires"]) and fields["ended"] >= fields["expires"],
+        has_expired_since=bool(fields["expires"]) and fields["ended"] < fields["expires"] <= time.time() * 1000,
         result=json.loads(as_map(fields["notes"] or []).get("result", "null")),
     )
 
