@@ -3,8 +3,8 @@
 //! There are two kinds of evidence. A synced WAL position covers all groups and roles, but is up to one exchange old.
 //! A follower's acknowledgement is exact, but only its leader has it. Both are proofs, so one peer is enough.
 //!
-//! A node normally gets the evidence against it by asking. It may be unable to call its peers, so a leader that finds
-//! acknowledged entries missing also sends it.
+//! Evidence travels in both the request and the reply, because a node may be unable to call its peers. A leader that
+//! finds acknowledged entries missing sends a request at once.
 
 mod evidence;
 mod file;
@@ -43,6 +43,8 @@ const EXCHANGE_INTERVAL: Duration = Duration::from_millis(500);
 const GROUPS_MAX: usize = 4096;
 /// The timeout of a call to a peer. It also bounds how long an unresponsive peer can delay this node's start.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a starting node that reaches no peer waits for their calls.
+const CALLS_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// Evidence is written at most this often, and only if it has changed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -53,7 +55,7 @@ struct Request {
     seen: Option<Mark>,
 }
 
-/// A request to a node that seems to have gone back in time. Releases up to 0.1.4 read only the request.
+/// Releases up to 0.1.4 send and read only the request.
 #[derive(Serialize, Deserialize)]
 struct RequestWithEvidence {
     request: Request,
@@ -84,8 +86,8 @@ pub struct Witness {
     record: Mutex<Record>,
     /// The replica that each peer is known to run, by peer and Raft group.
     incarnations: Mutex<BTreeMap<(NodeId, u32), Incarnation>>,
-    /// The last evidence that a peer has sent unasked.
-    received: watch::Sender<Option<(NodeId, Evidence)>>,
+    /// The evidence from each peer's last call, until the running replicas are checked against it.
+    received: watch::Sender<BTreeMap<NodeId, Evidence>>,
     /// The message for the operator, set once this node is fenced.
     fenced: OnceLock<String>,
 }
@@ -115,20 +117,24 @@ impl Witness {
             run_stored: AtomicBool::new(false),
             record: Mutex::new(record),
             incarnations: Mutex::default(),
-            received: watch::Sender::new(None),
+            received: watch::Sender::default(),
             fenced: OnceLock::new(),
         })
     }
 
-    /// Asks the peers in reach for their evidence. Must finish before any group starts.
+    /// Checks the stored replicas against the evidence of the peers in reach. Must finish before any group starts.
     ///
     /// # Errors
     /// The node is now fenced, or its snapshots cannot be read.
     pub fn check_start(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let ask = |peer| async move { Some((peer, timeout!(CALL_TIMEOUT, self.ask(peer)).await.ok()??)) };
-            for (peer, reply) in join_all(self.members().into_keys().map(ask)).await.into_iter().flatten() {
-                for (group, seen) in reply.evidence.acknowledged {
+            let mut answers = self.ask_each(self.members().into_keys().collect()).await;
+            if answers.is_empty() {
+                answers = timeout!(CALLS_AWAITED_FOR, self.await_calls()).await.unwrap_or_default();
+            }
+            answers.extend(self.received.borrow().clone());
+            for (peer, evidence) in answers {
+                for (group, seen) in evidence.acknowledged {
                     if replicas::stored_lost(&self.env, &self.dir, &self.wal, GroupId(group), seen).await? {
                         self.fence(peer, &replicas::describe(GroupId(group), seen));
                     }
@@ -136,6 +142,29 @@ impl Witness {
             }
             self.fenced.get().map_or(Ok(()), |message| Err(Error::Refused(message.clone())))
         })
+    }
+
+    /// Returns the evidence of those `peers` that answer.
+    async fn ask_each(&self, peers: Vec<NodeId>) -> Vec<(NodeId, Evidence)> {
+        let ask =
+            |peer| async move { Some((peer, timeout!(CALL_TIMEOUT, self.ask(peer)).await.ok()??.evidence)) };
+        join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// Waits until all members have called. A vote would raise a replica's term, after which their evidence proves
+    /// nothing. Returns early, with their evidence, if callers answer a call: this node has then merely started first.
+    async fn await_calls(&self) -> Vec<(NodeId, Evidence)> {
+        let (members, mut received) = (self.members(), self.received.subscribe());
+        loop {
+            let callers: Vec<_> = received.borrow_and_update().keys().copied().collect();
+            if members.keys().all(|member| callers.contains(member)) {
+                return Vec::new();
+            }
+            let answers = self.ask_each(callers).await;
+            if !answers.is_empty() || received.changed().await.is_err() {
+                return answers;
+            }
+        }
     }
 
     /// Exchanges and stores evidence until `closing` ends.
@@ -158,9 +187,8 @@ impl Witness {
     pub fn serve(&self, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
         let Request { seen } = codec::decode(payload).map_err(|error| error.to_string())?;
         self.check_mark(from, seen);
-        if let Ok(RequestWithEvidence { evidence, .. }) = codec::decode(payload) {
-            self.received.send_replace(Some((from, evidence)));
-        }
+        let evidence = codec::decode(payload).map(|request: RequestWithEvidence| request.evidence);
+        self.received.send_modify(|received| _ = received.insert(from, evidence.unwrap_or_default()));
         if let Some(message) = self.fenced.get() {
             return Err(message.clone());
         }
@@ -230,10 +258,8 @@ impl Witness {
     async fn keep_notifying_suspects(&self) {
         loop {
             let peer = self.peers.next_rollback_suspect().await;
-            let evidence = self.collect(peer);
-            let request = RequestWithEvidence { request: Request { seen: evidence.mark }, evidence };
             // If the call fails, the next refused append repeats it.
-            let _ = self.peers.call(peer, Rpc::Witness.number(), codec::encode(&request), CALL_TIMEOUT).await;
+            self.call(peer, self.collect(peer)).await;
         }
     }
 
@@ -241,8 +267,12 @@ impl Witness {
         let mut received = self.received.subscribe();
         received.mark_changed();
         while received.changed().await.is_ok() {
-            let latest = received.borrow_and_update().clone();
-            if let Some((peer, evidence)) = latest {
+            let mut latest = BTreeMap::new();
+            self.received.send_if_modified(|received| {
+                std::mem::swap(received, &mut latest);
+                false
+            });
+            for (peer, evidence) in latest {
                 self.check_running_replicas(peer, &evidence).await;
             }
         }
@@ -275,13 +305,18 @@ impl Witness {
 
     /// Exchanges and checks marks. `None` if the peer is out of reach, fenced, or too old to know the call.
     async fn ask(&self, peer: NodeId) -> Option<Reply> {
-        let seen = self.record.lock().peers.get(&peer).and_then(|evidence| evidence.mark);
-        let reply =
-            self.peers.call(peer, Rpc::Witness.number(), codec::encode(&Request { seen }), CALL_TIMEOUT);
-        let reply: Reply = codec::decode(&reply.await.ok()?).ok()?;
+        let evidence = self.collect(peer);
+        let seen = evidence.mark;
+        let reply = self.call(peer, evidence).await?;
         self.record.lock().peers.entry(peer).or_default().mark = reply.mark.or(seen);
         self.check_mark(peer, reply.evidence.mark);
         Some(reply)
+    }
+
+    async fn call(&self, peer: NodeId, evidence: Evidence) -> Option<Reply> {
+        let request = RequestWithEvidence { request: Request { seen: evidence.mark }, evidence };
+        let reply = self.peers.call(peer, Rpc::Witness.number(), codec::encode(&request), CALL_TIMEOUT);
+        codec::decode(&reply.await.ok()?).ok()
     }
 
     fn check_mark(&self, peer: NodeId, seen: Option<Mark>) {
