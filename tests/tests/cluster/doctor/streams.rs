@@ -158,10 +158,15 @@ async fn no_remedy_trims_a_queue_that_waits_for_its_first_worker() {
     cluster.start_all().await.unwrap();
     let plain = &mut plain(&cluster, 0).await;
     run_all(plain, vec![format!("XADD q * a {}", "x".repeat(1000)); 4500]).await;
-    run_all(plain, ["XCFGSET q RETAIN-UNACKED yes"]).await;
-    let report = doctor(&cluster, "").await;
-    for code in ["huge-stream", "unbounded-stream"] {
-        let remedy = cases(&report, code)[0]["remedy"].as_str().unwrap();
-        assert!(remedy.contains("start its workers") && !remedy.contains("MAXLEN"), "{remedy}");
+    for signs_of_a_queue in [
+        &["XCFGSET q RETAIN-UNACKED yes"][..],
+        &["XCFGSET q RETAIN-UNACKED no", "XSUBMIT q g job FIELDS 1 a 1"],
+    ] {
+        run_all(plain, signs_of_a_queue.to_vec()).await;
+        let report = doctor(&cluster, "").await;
+        for code in ["huge-stream", "unbounded-stream"] {
+            let remedy = cases(&report, code)[0]["remedy"].as_str().unwrap();
+            assert!(remedy.contains("start its workers") && !remedy.contains("MAXLEN"), "{remedy}");
+        }
     }
 }

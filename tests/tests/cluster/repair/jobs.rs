@@ -5,7 +5,9 @@ use crate::dlq::take;
 use crate::listing::write;
 use serde_json::json;
 use weir_harness::connection::Connection;
-use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, call, column, plain, run_weir, start};
+use weir_harness::testing::{
+    PLAIN, ask, ask_until, assert_has, call, column, plain, prepare, run_weir, start,
+};
 
 const ERROR: &str = "ValueError: no card\nTraceback:\n  \x1b[2Jpay.py";
 
@@ -149,4 +151,20 @@ async fn a_replay_reopens_a_record_or_keeps_its_letter() {
     write(c, "XGROUP POLICY s g ACKWAIT 1h").await;
     says(&cluster, "dlq replay {s}:dead --all-groups --yes", 0, "Replayed 1").await;
     assert_has(&ask(c, "XTAKE s g worker").await, "job, report");
+}
+
+#[tokio::test]
+async fn no_replay_is_suggested_for_a_job_that_has_expired() {
+    // The node's clock is two hours behind, so the job expires at once for the CLI, but not before it dies.
+    let mut cluster = prepare(1, PLAIN);
+    let clock = cluster.log(0).with_extension("clock");
+    std::fs::write(&clock, "-7200000").unwrap();
+    cluster.set_variable(0, "WEIR_TEST_CLOCK", &clock.display().to_string());
+    cluster.start_all().await.unwrap();
+    let c = &mut plain(&cluster, 0).await;
+    write(c, "XGROUP CREATE s g 0 MKSTREAM; XGROUP POLICY s g ACKWAIT 1h DEADLETTER {s}:dead").await;
+    write(c, "XSUBMIT s g report EXPIRE 3600000 FIELDS 1 data 7").await;
+    take_and_settle(c, "FATAL").await;
+    ask_until(c, "XLEN {s}:dead", |length| length == "1").await;
+    says(&cluster, "job s report", 0, "not possible, because the job has expired").await;
 }

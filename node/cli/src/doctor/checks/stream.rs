@@ -55,6 +55,7 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
         let key = argument(&row.key, "KEY");
         let bound = format!("run `XCFGSET {key} RETAIN-MAXLEN n` with the MAXLEN from `weir size`, or set RETAIN-BYTES");
         let (cause, remedy) = match (details.drops_acknowledged, row.group_count) {
+            (false, 0) if row.records.is_some() => ("its jobs have no group", START_WORKERS.to_owned()),
             (false, _) => ("it has no retention", bound),
             (true, 0) => ("it has no group for RETAIN-UNACKED to follow", START_WORKERS.to_owned()),
             (true, _) if stream.skipped.as_ref().is_ok_and(|skipped| *skipped > row.length / 2) => (
@@ -80,7 +81,8 @@ fn huge_stream(stream: &Stream, context: &Context) -> Verdict {
         let evidence = format!("it takes {usage}, and more nodes cannot share one stream");
         // Without ACKED, the trim would drop entries that a group still has to process.
         let acked = if row.group_count > 0 { " ACKED" } else { "" };
-        let is_queue = stream.details.as_ref().is_ok_and(|details| details.drops_acknowledged);
+        let is_queue =
+            row.records.is_some() || stream.details.as_ref().is_ok_and(|details| details.drops_acknowledged);
         let remedy = match row.length {
             1.. if is_queue && row.group_count == 0 => format!("add {resource}, or {START_WORKERS}"),
             0 => format!(

@@ -96,6 +96,8 @@ fn group_rows(job: &Job, group: &InGroup, target: &Target) -> Vec<(&'static str,
         .as_ref()
         .and_then(|record| record.entry)
         .map_or_else(|| job.id.to_string(), |id| id.to_string());
+    let own_record = job.record.as_ref().filter(|record| record.group == *name);
+    let has_expired = own_record.and_then(|record| record.expires_ms).is_some_and(times::has_passed);
     let rows = [
         ("State", Some(state_in(group))),
         ("Held by", group.held_by.clone()),
@@ -111,6 +113,9 @@ fn group_rows(job: &Job, group: &InGroup, target: &Target) -> Vec<(&'static str,
         (
             "Replay",
             letter.map(|letter| {
+                if has_expired {
+                    return "not possible, because the job has expired; submit a new job".to_owned();
+                }
                 target.suggestion("dlq replay", &[&letter.key], &format!("--id {}", letter.id))
             }),
         ),
