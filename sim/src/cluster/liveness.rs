@@ -51,6 +51,8 @@ pub(crate) struct Reports {
     pub(crate) status: Option<(Duration, Option<String>)>,
     /// The client library has not finished its jobs.
     pub(crate) is_library_running: bool,
+    /// The clients that may still have a load open. Their loads name no streams, so all dead letters wait for them.
+    pub(crate) restorers: usize,
 }
 
 impl Reports {

@@ -48,6 +48,7 @@ struct Backup {
 pub(super) async fn run(mut me: Worker) {
     let (mut restored, mut shard, mut lapsed) = (Vec::new(), 0, 0);
     let mut late_opens = Vec::new();
+    me.stage.reports.borrow_mut().restorers += 1;
     'work: while me.again().await {
         let tag = format!("{{r{}}}", restored.len() + lapsed);
         let mut backup = Backup::new(tag, me.client.rng().random_range(1..12));
@@ -83,6 +84,7 @@ pub(super) async fn run(mut me: Worker) {
     for (shard, id) in late_opens {
         end(&mut me, shard, id).await;
     }
+    me.stage.reports.borrow_mut().restorers -= 1;
     for backup in &restored {
         verify(&mut me, backup, true).await;
     }

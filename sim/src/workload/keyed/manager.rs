@@ -10,7 +10,7 @@ use weir_checker::history::Id;
 use super::{Queue, auditor::Audit, deployer::Deployer, overlap::SlowSeries};
 use crate::{
     invariants::{
-        Breach, blocked_readers_wake,
+        Breach, blocked_readers_wake, evidence,
         keyed::{History, Job, Key, Kind, Op},
     },
     workload::{Phase, Worker, named},
@@ -136,10 +136,15 @@ async fn drain(me: &mut Worker, queue: &Queue, mut audit: Audit) -> Result<Audit
         if is_finished && !audit.has_work() && audit.timers.is_empty() || since.elapsed() > DRAIN_MAX {
             return Ok(audit);
         }
-        let is_available = audit.has_work() && audit.flow.paused_keys == 0 && ops.is_empty();
+        // An exhausted job stays pending, and holds up its key, until its dead letter can be written.
+        let may_await_restore = !audit.sample.pending.is_empty() && me.stage.reports.borrow().restorers > 0;
+        let is_available =
+            audit.has_work() && audit.flow.paused_keys == 0 && ops.is_empty() && !may_await_restore;
+        let verdict = watch.check_stall(since.elapsed(), is_available, queue.received.get());
+        let (flow, pending) = (&audit.flow, &audit.sample.pending);
         named(
             blocked_readers_wake::NAME,
-            watch.check_stall(since.elapsed(), is_available, queue.received.get()),
+            verdict.map_err(|text| evidence!("{text} ({flow:?}, pending {pending:?})")),
         )?;
         sleep(DRAIN_POLL).await;
     }
