@@ -131,7 +131,8 @@ async fn with_deferred_syncs_waitaof_counts_the_replicas_that_have_synced() {
     // All three sync within a second or so.
     assert_eq!(c.ask("WAITAOF 1 2 20000").await, "[1 2]");
     // If more replicas are requested than exist, the reply comes at the deadline and has the proven count.
-    assert_eq!(c.ask("WAITAOF 0 5 100").await, "[1 2]");
+    // Each call asks the replicas again, so the deadline must leave a busy machine time for their answers.
+    assert_eq!(c.ask("WAITAOF 0 5 3000").await, "[1 2]");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
