@@ -93,7 +93,8 @@ impl Connection for Link {
         };
         let (result, rejection) = self.read_only.guard(raw.query::<Value>().with_rejection()).await?;
         result.map_err(|error| {
-            let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
+            let text = printable(error.to_string().as_bytes());
+            let key = command.keys.first().map(|key| key_name(key)).unwrap_or_default();
             let kind = error.server().map_or(ErrorKind::Other, |reply| ErrorKind::of(&reply.to_string()));
             let message = match kind {
                 ErrorKind::WrongType => format!("{key} is not a stream: `weir streams` lists the streams"),

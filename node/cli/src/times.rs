@@ -82,11 +82,6 @@ pub(crate) fn since(unix_ms: u64) -> String {
     rough_duration(Duration::from_millis(Env::system().clock.wall_ms().saturating_sub(unix_ms)))
 }
 
-/// Whether `unix_ms` has been reached by this machine's clock.
-pub(crate) fn has_passed(unix_ms: u64) -> bool {
-    unix_ms <= Env::system().clock.wall_ms()
-}
-
 /// The date in an ID. `None` outside the years 2001 to 2286, where a producer has probably chosen the ID.
 pub(crate) fn of_id(id: &str) -> Option<String> {
     id.split('-')

@@ -6,7 +6,7 @@ use crate::listing::write;
 use serde_json::json;
 use weir_harness::connection::Connection;
 use weir_harness::testing::{
-    PLAIN, ask, ask_until, assert_has, call, column, plain, prepare, run_weir, start,
+    PLAIN, ask, ask_until, assert_has, call, column, plain, prepare, run_weir, start, wait_until,
 };
 
 const ERROR: &str = "ValueError: no card\nTraceback:\n  \x1b[2Jpay.py";
@@ -154,8 +154,8 @@ async fn a_replay_reopens_a_record_or_keeps_its_letter() {
 }
 
 #[tokio::test]
-async fn no_replay_is_suggested_for_a_job_that_has_expired() {
-    // The node's clock is two hours behind, so the job expires at once for the CLI, but not before it dies.
+async fn a_replay_is_suggested_until_the_job_has_expired_by_the_nodes_clock() {
+    // The node's clock is two hours behind, so by the CLI's clock the job expires at once.
     let mut cluster = prepare(1, PLAIN);
     let clock = cluster.log(0).with_extension("clock");
     std::fs::write(&clock, "-7200000").unwrap();
@@ -166,5 +166,13 @@ async fn no_replay_is_suggested_for_a_job_that_has_expired() {
     write(c, "XSUBMIT s g report EXPIRE 3600000 FIELDS 1 data 7").await;
     take_and_settle(c, "FATAL").await;
     ask_until(c, "XLEN {s}:dead", |length| length == "1").await;
-    says(&cluster, "job s report", 0, "not possible, because the job has expired").await;
+    says(&cluster, "job s report", 0, "weir dlq replay").await;
+    std::fs::write(&clock, "0").unwrap();
+    let is_expired =
+        async || run_weir(&cluster, 0, "job s report", 0).await.stdout.contains("the job has expired");
+    wait_until("the replay is no longer suggested", is_expired).await;
+
+    write(c, "ACL SETUSER timeless on >secret +@all -time ~*").await;
+    let url = format!("redis://timeless:secret@127.0.0.1:{}", cluster.plain_port(0));
+    says(&cluster, &format!("job s report --url {url}"), 0, "weir dlq replay").await;
 }

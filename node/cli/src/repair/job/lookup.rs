@@ -10,7 +10,7 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use indicatif::HumanCount;
 use weir_admin::Name;
-use weir_admin::dlq::{Connection, Filter, Letter, Policy, Scan};
+use weir_admin::dlq::{Command, Connection, Filter, Letter, Policy, Scan};
 use weir_admin::job::{LetterSearch, Record, State, Status, is_unavailable};
 use weir_admin::repair::{Flow, KeyQuery, Settings, Timer};
 use weir_client::{Entry, StreamInfo};
@@ -77,6 +77,7 @@ async fn submitted(target: &mut Target, group: Option<&Name>, name: &Name, recor
         id: record.id.clone(),
         due_ms: record.due_ms.filter(|_| record.state == State::Scheduled),
         awaited: record.awaited(&mut target.link, &target.stream).await?,
+        has_expired: has_expired(target, &record).await,
         fields: record.fields(&mut target.link, &target.stream).await?,
         ..Job::default()
     };
@@ -107,6 +108,13 @@ async fn scheduled(target: &mut Target, name: &Name) -> Result<Option<Job>> {
         }
     }
     Ok(None)
+}
+
+/// Goes by a node's clock, since this machine's may be wrong. `false` for a user without access to TIME.
+async fn has_expired(target: &mut Target, record: &Record) -> bool {
+    let Some(expires_ms) = record.expires_ms else { return false };
+    let time = target.query::<(u64, u64)>(Command { name: "TIME", ..Command::default() }).await;
+    time.is_ok_and(|(seconds, micros)| expires_ms <= seconds * 1000 + micros / 1000)
 }
 
 /// The job that was added as `id`, or whose dead letter has that ID.

@@ -40,6 +40,9 @@ struct Job {
     record: Option<Record>,
     /// The first inputs that a blocked job waits for.
     awaited: Vec<Record>,
+    /// Whether the record's expiry is known to have passed.
+    #[serde(skip)]
+    has_expired: bool,
     groups: Vec<InGroup>,
     /// Empty if neither the stream nor a dead letter has them.
     #[serde(skip)]

@@ -97,7 +97,7 @@ fn group_rows(job: &Job, group: &InGroup, target: &Target) -> Vec<(&'static str,
         .and_then(|record| record.entry)
         .map_or_else(|| job.id.to_string(), |id| id.to_string());
     let own_record = job.record.as_ref().filter(|record| record.group == *name);
-    let has_expired = own_record.and_then(|record| record.expires_ms).is_some_and(times::has_passed);
+    let has_expired = own_record.is_some() && job.has_expired;
     let rows = [
         ("State", Some(state_in(group))),
         ("Held by", group.held_by.clone()),
