@@ -5,9 +5,9 @@ use rand::RngExt;
 use super::builder::{Builder, GROW};
 use crate::{
     cluster::membership::Step,
-    faults::{Fault, Who},
+    faults::{Cut, Fault, Who},
     operator::script::Action,
-    world::sickness::Sickness,
+    world::{Loss, sickness::Sickness},
 };
 
 pub(super) fn add(script: &mut Builder) {
@@ -17,6 +17,9 @@ pub(super) fn add(script: &mut Builder) {
 
     if script.chance(0.2) {
         return restore_without_calls(stale, script);
+    }
+    if script.chance(0.2) {
+        return restore_before_the_witness_calls(stale, witness, behind, script);
     }
     let cold = script.chance(0.3);
     if cold {
@@ -69,6 +72,27 @@ fn restore_without_calls(stale: usize, script: &mut Builder) {
     script.push(Action::Inject(Fault::Sick { who: Who::Node(stale), sickness, ms: 1500 }));
     script.stop(stale);
     script.push(Action::Restore { machine: stale, replace: false, must_fence: false, needs_leader: true });
+    script.stop(stale);
+    script.replace(stale, stale);
+    script.push(Action::Converge);
+}
+
+/// The restored node reaches only the peer that also lacks the writes. The witness can call, but does so late.
+fn restore_before_the_witness_calls(stale: usize, witness: usize, behind: usize, script: &mut Builder) {
+    /// Long enough for the start of the node that is behind.
+    const RESTORE_AFTER_MS: u64 = 1800;
+    script.push(Action::Backup(stale));
+    script.stop(behind);
+    script.push(Action::Write);
+    script.sleep(1000..1200);
+    script.stop(stale);
+    let (who, ms) = (Who::Node(witness), RESTORE_AFTER_MS + script.rng.random_range(0..400));
+    let sickness = Sickness::CannotBeCalled { refused: true };
+    script.push(Action::Inject(Fault::Sick { who, sickness, ms: ms + 1500 }));
+    script.push(Action::Inject(Fault::Cut { cut: Cut::FromNodes(who), how: Loss::Lost, ms }));
+    script.push(Action::Start(behind));
+    script.push(Action::Sleep(RESTORE_AFTER_MS));
+    script.push(Action::Restore { machine: stale, replace: false, must_fence: true, needs_leader: false });
     script.stop(stale);
     script.replace(stale, stale);
     script.push(Action::Converge);

@@ -43,7 +43,7 @@ const EXCHANGE_INTERVAL: Duration = Duration::from_millis(500);
 const GROUPS_MAX: usize = 4096;
 /// The timeout of a call to a peer. It also bounds how long an unresponsive peer can delay this node's start.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a starting node that reaches no peer waits for their calls.
+/// How long a starting node waits for the calls of the peers that it cannot reach.
 const CALLS_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// Evidence is written at most this often, and only if it has changed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -128,10 +128,8 @@ impl Witness {
     /// The node is now fenced, or its snapshots cannot be read.
     pub fn check_start(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let mut answers = self.ask_each(self.members().into_keys().collect()).await;
-            if answers.is_empty() {
-                answers = timeout!(CALLS_AWAITED_FOR, self.await_calls()).await.unwrap_or_default();
-            }
+            let mut answers = self.ask_members().await;
+            _ = timeout!(CALLS_AWAITED_FOR, self.await_calls(&answers)).await;
             answers.extend(self.received.borrow().clone());
             for (peer, evidence) in answers {
                 for (group, seen) in evidence.acknowledged {
@@ -144,27 +142,20 @@ impl Witness {
         })
     }
 
-    /// Returns the evidence of those `peers` that answer.
-    async fn ask_each(&self, peers: Vec<NodeId>) -> Vec<(NodeId, Evidence)> {
+    /// Returns the evidence of the members that answer.
+    async fn ask_members(&self) -> Vec<(NodeId, Evidence)> {
         let ask =
             |peer| async move { Some((peer, timeout!(CALL_TIMEOUT, self.ask(peer)).await.ok()??.evidence)) };
-        join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
+        join_all(self.members().into_keys().map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// Waits until all members have called. A vote would raise a replica's term, after which their evidence proves
-    /// nothing. Returns early, with their evidence, if callers answer a call: this node has then merely started first.
-    async fn await_calls(&self) -> Vec<(NodeId, Evidence)> {
-        let (members, mut received) = (self.members(), self.received.subscribe());
-        loop {
-            let callers: Vec<_> = received.borrow_and_update().keys().copied().collect();
-            if members.keys().all(|member| callers.contains(member)) {
-                return Vec::new();
-            }
-            let answers = self.ask_each(callers).await;
-            if !answers.is_empty() || received.changed().await.is_err() {
-                return answers;
-            }
-        }
+    /// Waits until the members without one of the `answers` have called, as their links may work in only that direction.
+    /// A vote would raise a replica's term, after which their evidence proves nothing.
+    async fn await_calls(&self, answers: &[(NodeId, Evidence)]) {
+        let mut silent = self.members();
+        silent.retain(|member, _| answers.iter().all(|(peer, _)| peer != member));
+        let mut received = self.received.subscribe();
+        _ = received.wait_for(|callers| silent.keys().all(|member| callers.contains_key(member))).await;
     }
 
     /// Exchanges and stores evidence until `closing` ends.
