@@ -41,10 +41,12 @@ const EXCHANGE_INTERVAL: Duration = Duration::from_millis(500);
 /// The limit on groups in the evidence about one peer. Above it, most groups are removed shards, so the
 /// evidence for groups that do not run on this node is dropped.
 const GROUPS_MAX: usize = 4096;
-/// The timeout of a call to a peer. It also bounds how long an unresponsive peer can delay this node's start.
+/// The timeout of a call to a peer.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a starting node waits for the calls of the peers that it cannot reach.
 const CALLS_AWAITED_FOR: Duration = Duration::from_secs(1);
+/// The pause between its own calls to them.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// Evidence is written at most this often, and only if it has changed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -128,8 +130,9 @@ impl Witness {
     /// The node is now fenced, or its snapshots cannot be read.
     pub fn check_start(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let mut answers = self.ask_members().await;
-            _ = timeout!(CALLS_AWAITED_FOR, self.await_calls(&answers)).await;
+            let hear = |peer| async move { Some((peer, self.hear_from(peer).await?)) };
+            let mut answers =
+                Vec::from_iter(join_all(self.members().into_keys().map(hear)).await.into_iter().flatten());
             answers.extend(self.received.borrow().clone());
             for (peer, evidence) in answers {
                 for (group, seen) in evidence.acknowledged {
@@ -142,20 +145,25 @@ impl Witness {
         })
     }
 
-    /// Returns the evidence of the members that answer.
-    async fn ask_members(&self) -> Vec<(NodeId, Evidence)> {
-        let ask =
-            |peer| async move { Some((peer, timeout!(CALL_TIMEOUT, self.ask(peer)).await.ok()??.evidence)) };
-        join_all(self.members().into_keys().map(ask)).await.into_iter().flatten().collect()
-    }
-
-    /// Waits until the members without one of the `answers` have called, as their links may work in only that direction.
-    /// A vote would raise a replica's term, after which their evidence proves nothing.
-    async fn await_calls(&self, answers: &[(NodeId, Evidence)]) {
-        let mut silent = self.members();
-        silent.retain(|member, _| answers.iter().all(|(peer, _)| peer != member));
+    /// Returns the evidence of `peer` if it answers. Otherwise waits for its call, as the link may work in only that
+    /// direction. A vote would raise a replica's term, after which the evidence proves nothing.
+    async fn hear_from(&self, peer: NodeId) -> Option<Evidence> {
+        let ask = || async { Some(timeout!(CALL_TIMEOUT, self.ask(peer)).await.ok()??.evidence) };
+        if let Some(evidence) = ask().await {
+            return Some(evidence);
+        }
         let mut received = self.received.subscribe();
-        _ = received.wait_for(|callers| silent.keys().all(|member| callers.contains_key(member))).await;
+        let wait = async {
+            let has_called = |callers: &BTreeMap<_, _>| callers.contains_key(&peer);
+            // The peer may be starting too, and be waiting for this node's call.
+            while timeout!(ASK_AGAIN_AFTER, received.wait_for(has_called)).await.is_err() {
+                if let Some(evidence) = ask().await {
+                    return Some(evidence);
+                }
+            }
+            None
+        };
+        timeout!(CALLS_AWAITED_FOR, wait).await.ok()?
     }
 
     /// Exchanges and stores evidence until `closing` ends.
