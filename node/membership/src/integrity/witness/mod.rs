@@ -154,14 +154,15 @@ impl Witness {
         }
         let mut received = self.received.subscribe();
         let wait = async {
-            let has_called = |callers: &BTreeMap<_, _>| callers.contains_key(&peer);
-            // The peer may be starting too, and be waiting for this node's call.
-            while timeout!(ASK_AGAIN_AFTER, received.wait_for(has_called)).await.is_err() {
-                if let Some(evidence) = ask().await {
-                    return Some(evidence);
+            loop {
+                let call = received.wait_for(|callers| callers.contains_key(&peer));
+                let has_called = timeout!(ASK_AGAIN_AFTER, call).await.is_ok();
+                // The peer may be starting too, and be waiting for this call. Release 0.1.4 sends evidence only in a reply.
+                let answer = ask().await;
+                if has_called || answer.is_some() {
+                    return answer;
                 }
             }
-            None
         };
         timeout!(CALLS_AWAITED_FOR, wait).await.ok()?
     }
