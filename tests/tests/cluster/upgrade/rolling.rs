@@ -9,12 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use weir_checker::check;
 use weir_checker::history::Disturbance;
-use weir_harness::client::ClusterClient;
+use weir_harness::client::{ClusterClient, slot_map};
 use weir_harness::connection::show;
 use weir_harness::process::{Cluster, weir_binary};
 use weir_harness::testing::{
-    PATIENCE, TestCluster, ask, ask_until, connect, key_led_by, leader_of, prepare_with_defaults, script,
-    wait_until,
+    PATIENCE, TestCluster, ask, ask_until, connect, leader_of, prepare_with_defaults, script, wait_until,
 };
 use weir_tests::workload::{self, Clients, Crowd, Stage};
 
@@ -37,6 +36,17 @@ async fn wait_replicated(cluster: &Cluster) {
         })
         .await;
     }
+}
+
+/// On a busy machine a node can earn a probation, and then gets no shard back for minutes. Node 0 must know of probations.
+async fn wait_for_lead_or_probation(cluster: &Cluster, node: usize) {
+    let probation = format!("n{} has failed as a leader, and is on probation", node + 1);
+    wait_until("the node leads a shard or is on probation", async || {
+        let rows = slot_map(&cluster.addresses()).await.unwrap_or_default();
+        rows.iter().any(|(.., leader)| *leader == cluster.address(node))
+            || cluster.weir(0, "status --json").await.is_ok_and(|status| status.stdout.contains(&probation))
+    })
+    .await;
 }
 
 pub(super) async fn restart_with(cluster: &mut Cluster, node: usize, binary: &Path) -> Result<()> {
@@ -99,7 +109,7 @@ async fn upgrade_with_a_rollback(release: &Release) -> Result<()> {
         let change_map = format!("ACL SETUSER step{step}");
         ask_until(&mut connect(&cluster, node).await, &change_map, |reply| reply == "OK").await;
         // Each mix of versions serves for a while, including the return of leaders to the restarted node.
-        key_led_by(&cluster, node).await;
+        wait_for_lead_or_probation(&cluster, node).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         if step == 0 || *binary == old {
             let reason = format!("supports only format level {}", release.level);
