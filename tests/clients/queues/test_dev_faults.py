@@ -57,12 +57,18 @@ const { startWeir } = require("weir-queue/testing");
 """
 
 
+def skip_if_too_old_for(program):
+    if "OLDEST_CLIENTS" in os.environ and "idmp=" in program:
+        pytest.skip("IDMP needs redis-py 7.2")
+
+
 def run_program(weir, directory, name, seed, is_corrected):
     """Returns the exit code and the report."""
     for file, text in PROGRAMS.items():
         for wrong, right in CORRECTIONS if is_corrected else []:
             text = text.replace(wrong, right)
         (directory / file).write_text(text)
+    skip_if_too_old_for((directory / name).read_text())
     command = [weir, "dev", "--faults", f"--seed={seed}", "--json", "--", sys.executable, name]
     result = subprocess.run(command, cwd=directory, env=ENVIRONMENT, capture_output=True, text=True, check=False)
     print(result.stderr)
@@ -97,6 +103,7 @@ def test_each_corrected_program_passes_with_a_clean_report(weir, tmp_path, name,
 
 
 def test_the_report_counts_only_what_has_happened(weir, tmp_path):
+    skip_if_too_old_for(REFUSED_FLUSHES)
     (tmp_path / "connection.py").write_text(PROGRAMS["connection.py"])
     command = [weir, "dev", "--faults", "--seed=1", "--json", "--", sys.executable, "-c", REFUSED_FLUSHES]
     result = subprocess.run(command, cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True, check=True)
