@@ -1,12 +1,11 @@
 // With `node --import`, this makes `import "ioredis"` load the version that the library's package.json calls ioredis-oldest.
-import { register } from "node:module";
-import { isMainThread } from "node:worker_threads";
+import { registerHooks } from "node:module";
 
 const parentURL = new URL("../../client/typescript/package.json", import.meta.url).href;
 
-export function resolve(specifier, context, next) {
-  return specifier === "ioredis" ? next("ioredis-oldest", { ...context, parentURL }) : next(specifier, context);
-}
-
-// Node loads this file again in the thread that runs the hooks.
-if (isMainThread) register(import.meta.url);
+registerHooks({
+  resolve(specifier, context, next) {
+    const isImport = specifier === "ioredis" && context.conditions.includes("import");
+    return isImport ? next("ioredis-oldest", { ...context, parentURL }) : next(specifier, context);
+  },
+});
