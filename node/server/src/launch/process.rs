@@ -1,8 +1,7 @@
-//! What `weir start` and `weir dev` share: the async runtime, stopping, and the hints after `ready`.
+//! What `weir start` and `weir dev` share: the async runtime and stopping.
 
 use std::time::Duration;
-use weir_config::address::{authority, local_host};
-use weir_config::{Config, TlsAuthClients};
+use weir_config::Config;
 use weir_env::Env;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::RunningNode;
@@ -13,60 +12,6 @@ const STOP_MAX: Duration = Duration::from_millis(9500);
 const LEAVE_MAX: Duration = Duration::from_millis(100);
 /// The stack size of the runtime's threads.
 const THREAD_STACK_BYTES: usize = 8 << 20;
-
-/// Example commands for connecting to the node from this machine. They are printed after the `ready` line.
-pub(super) fn hints(config: &Config) -> String {
-    let tls_flags = tls_flags(config);
-    let target = |port: u16, tls: bool| {
-        let tls = if tls { &tls_flags } else { "" };
-        match &*local_host(&config.bind) {
-            "127.0.0.1" => format!("{tls}-p {port}"),
-            host => format!("{tls}-h {host} -p {port}"),
-        }
-    };
-    let client = target(config.port, config.tls_port == config.port);
-    let mut text = format!("  try:  redis-cli -c {client} XADD s '*' a 1\n");
-    if config.plain_port != 0 {
-        let plain = target(config.plain_port, config.plain_port_tls);
-        text.push_str(&format!("  or:   redis-cli {plain} (for clients without cluster support)\n"));
-        let url = url(config, "");
-        text.push_str(&format!("  URL:  {url} (acts as a single Redis, for any application)\n"));
-    }
-    if config.sentinel_port != 0 {
-        let (sentinel, name) = (target(config.sentinel_port, config.plain_port_tls), &config.sentinel_name);
-        text.push_str(&format!("  ask:  redis-cli {sentinel} SENTINEL GET-MASTER-ADDR-BY-NAME {name}\n"));
-    }
-    let host = local_host(config.effective_admin_bind());
-    let host = if host == "127.0.0.1" { "localhost" } else { &host };
-    let admin = authority(host, config.effective_admin_port());
-    if config.console {
-        let scheme = if config.tls_port != 0 || config.plain_port_tls { "https" } else { "http" };
-        text.push_str(&format!("  open: {scheme}://{admin}/console/\n"));
-    }
-    format!("{text}  see:  curl {admin}/metrics")
-}
-
-/// The flags of `redis-cli` for a TLS port, each followed by a space.
-fn tls_flags(config: &Config) -> String {
-    let mut flags = String::from("--tls ");
-    if !config.tls_ca_cert_file.as_os_str().is_empty() {
-        flags.push_str(&format!("--cacert {:?} ", config.tls_ca_cert_file));
-    }
-    if config.tls_auth_clients == TlsAuthClients::Yes {
-        flags.push_str("--cert CERT --key KEY ");
-    }
-    flags
-}
-
-/// The URL of the node's plain port, or else of its client port. `login` is empty, or ends with `@`.
-pub(super) fn url(config: &Config, login: &str) -> String {
-    let (port, tls, database) = match config.plain_port {
-        0 => (config.port, config.tls_port == config.port, ""),
-        port => (port, config.plain_port_tls, if config.plain_database == 0 { "/1" } else { "" }),
-    };
-    let scheme = if tls { "rediss" } else { "redis" };
-    format!("{scheme}://{login}{}{database}", authority(&local_host(&config.bind), port))
-}
 
 /// Creates the node's environment, and logs a warning if test hooks are enabled.
 pub(super) fn world(hooks: &Hooks) -> Env {
@@ -132,17 +77,4 @@ pub(super) fn run_to_end<T>(
     let ran = runtime.block_on(body);
     runtime.shutdown_timeout(LEAVE_MAX);
     ran
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_hint_for_a_tls_port_names_the_certificates_that_a_client_needs() {
-        let mut config = Config { tls_ca_cert_file: "ca.crt".into(), ..Config::default() };
-        assert!(!hints(&config).contains("--"));
-        (config.tls_port, config.tls_auth_clients) = (config.port, TlsAuthClients::Yes);
-        assert!(hints(&config).contains(r#"-c --tls --cacert "ca.crt" --cert CERT --key KEY -p"#));
-    }
 }

@@ -1,6 +1,7 @@
 //! `weir start`: one node of a cluster.
 
-use super::process::{asked_to_stop, first_end, hints, run_to_end, stop, worker_threads, world};
+use super::hints::hints;
+use super::process::{asked_to_stop, first_end, run_to_end, stop, worker_threads, world};
 use crate::cli::input::sources;
 use crate::cli::open_files;
 use crate::cli::output::{announce, report, start_logging};
@@ -52,7 +53,7 @@ async fn serve(config: &Config, hooks: &Hooks) -> anyhow::Result<()> {
         let nodes = [&running];
         let ready = async {
             running.ready().await;
-            announce(&format!("{}\n{}", ready_line(&running), hints(config)));
+            announce(&format!("{}\n{}", ready_line(&running), hints(&running)));
             weir_server::admin::record_history(running.node()).await;
             std::future::pending().await
         };

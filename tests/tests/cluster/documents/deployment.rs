@@ -70,6 +70,7 @@ mod system {
         machines.run("n1", WAIT_HEALTHY);
         assert_eq!(machines.run("n3", "journalctl --unit weir | grep -c 'joined the cluster' || true"), "0");
         clients_need_the_password_and_tls(&machines);
+        the_startup_hints_work(&machines);
         the_sandbox_allows_what_a_node_does(&machines);
         a_wiped_node_heals(&machines);
         an_upgrade_keeps_the_process_and_the_settings(&machines);
@@ -91,6 +92,23 @@ mod system {
         let modes = machines.run("n2", "stat -c '%a %U:%G' /etc/weir{,/weir.toml,/node.key} /var/lib/weir");
         assert_eq!(modes, "2770 root:weir\n640 root:weir\n640 root:weir\n700 weir:weir");
         assert_eq!(machines.run("n2", &format!("ps -o user= -p $({MAIN_PID})")), "weir");
+    }
+
+    fn the_startup_hints_work(machines: &Machines) {
+        let journal = machines.run("n2", "journalctl --unit weir --output cat --no-pager");
+        let hint = |label: &str| {
+            let line = journal.lines().find_map(|line| line.trim().strip_prefix(label));
+            let line = line.unwrap_or_else(|| panic!("no `{label}` in {journal}"));
+            line.split(" (").next().unwrap_or(line).trim().to_owned()
+        };
+        let run = |command: String| machines.run("n2", &format!("echo your-password | {command}"));
+        assert_eq!(run(format!("{} | grep -c '^[0-9]*-0$'", hint("try:"))), "1");
+        assert_eq!(run(format!("{} XLEN s", hint("or:"))), "1");
+        assert!(run(hint("ask:")).contains(".example"));
+        assert!(run(hint("see:")).contains("weir_"));
+        // Unlike redis-cli, curl checks the host's name in the certificate.
+        run(format!("curl -fsS --cacert ca.crt -o /dev/null {}", hint("open:")));
+        assert_eq!(hint("URL:"), "rediss://default:PASSWORD@n2.example:6379/1");
     }
 
     fn the_sandbox_allows_what_a_node_does(machines: &Machines) {

@@ -3,7 +3,7 @@
 use crate::cli::input::FAULT_SEED;
 use crate::cli::output::{announce, drain, report};
 use crate::cli::signals::Signals;
-use crate::launch::process::{hints, url};
+use crate::launch::hints::{hints, local_url};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
@@ -79,16 +79,16 @@ impl Session {
         }
         let faults = fault_seed.map_or_else(String::new, |seed| format!(", with faults (--seed {seed})"));
         if !self.has_command() {
-            announce(&self.greeting(&faults));
+            announce(&self.greeting(nodes[0], &faults));
             signals.wait(nodes).await;
             return Ok(ExitCode::SUCCESS);
         }
-        report(&format!("WEIR_URL is {}{faults}", url(&self.first, "")));
+        report(&format!("WEIR_URL is {}{faults}", local_url(&self.first, "")));
         drain();
         self.run_command(nodes, fault_seed, signals).await
     }
 
-    fn greeting(&self, faults: &str) -> String {
+    fn greeting(&self, first: &RunningNode, faults: &str) -> String {
         let ports: Vec<String> = self.ports.iter().map(u16::to_string).collect();
         let (count, host) = (ports.len(), local_host(&self.first.bind));
         let ready = format!("ready {count} nodes on {host}, client ports {}{faults}", ports.join(", "));
@@ -102,7 +102,7 @@ impl Session {
             }
             _ => "",
         };
-        format!("{ready}\n{}\n  stop: Ctrl-C ({data}){note}", hints(&self.first))
+        format!("{ready}\n{}\n  stop: Ctrl-C ({data}){note}", hints(first))
     }
 
     async fn run_command(
@@ -116,7 +116,7 @@ impl Session {
             password => format!(":{}@", utf8_percent_encode(password, NON_ALPHANUMERIC)),
         };
         let mut command = Command::new(&self.command[0]);
-        command.args(&self.command[1..]).env("WEIR_URL", url(&self.first, &login));
+        command.args(&self.command[1..]).env("WEIR_URL", local_url(&self.first, &login));
         command.envs(fault_seed.map(|seed| (FAULT_SEED, seed.to_string())));
         let mut child = match command.spawn() {
             Ok(child) => child,
