@@ -10,6 +10,8 @@ mod evidence;
 mod file;
 mod history;
 mod replicas;
+#[cfg(test)]
+mod tests;
 
 use crate::integrity::codec;
 use crate::planted;
@@ -157,7 +159,7 @@ impl Witness {
             loop {
                 let call = received.wait_for(|callers| callers.contains_key(&peer));
                 let has_called = timeout!(ASK_AGAIN_AFTER, call).await.is_ok();
-                // The peer may be starting too, and be waiting for this call. Release 0.1.4 sends evidence only in a reply.
+                // The peer may be starting too, and be waiting for this call.
                 let answer = ask().await;
                 if has_called || answer.is_some() {
                     return answer;
@@ -187,8 +189,10 @@ impl Witness {
     pub fn serve(&self, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
         let Request { seen } = codec::decode(payload).map_err(|error| error.to_string())?;
         self.check_mark(from, seen);
-        let evidence = codec::decode(payload).map(|request: RequestWithEvidence| request.evidence);
-        self.received.send_modify(|received| _ = received.insert(from, evidence.unwrap_or_default()));
+        // Release 0.1.4 sends evidence only in a reply, so its call must not end the wait at start.
+        if let Ok(RequestWithEvidence { evidence, .. }) = codec::decode(payload) {
+            self.received.send_modify(|received| _ = received.insert(from, evidence));
+        }
         if let Some(message) = self.fenced.get() {
             return Err(message.clone());
         }
@@ -400,19 +404,5 @@ impl Witness {
         let mut record = self.record.lock();
         record.peers.retain(|peer, _| members.contains_key(peer));
         record.clone()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn evidence_is_an_optional_suffix_of_a_request() {
-        let plain = codec::encode(&Request { seen: None });
-        assert!(codec::decode::<RequestWithEvidence>(&plain).is_err());
-        let request = RequestWithEvidence { request: Request { seen: None }, evidence: Evidence::default() };
-        let extended = codec::encode(&request);
-        assert!(extended.starts_with(&plain) && codec::decode::<Request>(&extended).is_ok());
     }
 }
