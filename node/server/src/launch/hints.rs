@@ -132,8 +132,9 @@ impl Hints<'_> {
     /// The base URL of the pages that refuse plain HTTP from other machines if the node has TLS.
     fn admin_url(&self) -> String {
         let config = self.config;
-        // The node's own machine may use plain HTTP, unless that would bypass a required client certificate.
-        let needs_tls = self.has_tls() && config.tls_auth_clients == TlsAuthClients::Yes;
+        // A loopback address may use plain HTTP, unless that would bypass a required client certificate.
+        let is_local = is_loopback(&local_host(config.effective_admin_bind()));
+        let needs_tls = self.has_tls() && (!is_local || config.tls_auth_clients == TlsAuthClients::Yes);
         let prefers_tls = needs_tls || (self.has_tls() && !is_loopback(self.advertised));
         if prefers_tls && self.admin_listens_on_advertised_host() {
             return format!("https://{}", authority(self.advertised, config.effective_admin_port()));
@@ -232,6 +233,7 @@ mod tests {
         for (advertised, admin_bind, tls_auth_clients, expected) in [
             ("n1.example", "127.0.0.1", TlsAuthClients::No, "http://localhost:27001"),
             ("n1.example", "127.0.0.1", TlsAuthClients::Yes, "https://localhost:27001"),
+            ("n1.example", "10.0.0.1", TlsAuthClients::No, "https://10.0.0.1:27001"),
             ("n1.example", "::", TlsAuthClients::No, "https://n1.example:27001"),
             ("10.0.0.2", "10.0.0.1,10.0.0.2", TlsAuthClients::No, "https://10.0.0.2:27001"),
             ("127.0.0.1", "", TlsAuthClients::No, "http://localhost:27001"),
