@@ -90,8 +90,7 @@ impl Dialer {
                     dialer.path.lost();
                     sleep(CONNECT_PENALTY).await;
                 }
-                let opened = opened
-                    .map(|stream| ProgressIo::outbound(stream, dialer.path.clone(), line == Line::Bulk));
+                let opened = opened.map(|stream| ProgressIo::outbound(stream, dialer.path.clone(), line));
                 opened.map(TokioIo::new).map_err(io::Error::other)
             }
         });

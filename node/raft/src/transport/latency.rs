@@ -180,8 +180,10 @@ pub(crate) struct Path {
     wrote_at: Mutex<Instant>,
     /// When the peer last reported that entries are arriving. `None` if it sends no progress frames.
     progress_at: Mutex<Option<Instant>>,
-    /// When it last reported that on any connection, or the current backlog began.
+    /// When it last reported that any large message is arriving, or the current backlog began.
     moved_at: Mutex<Instant>,
+    /// When a backlog that had stopped moving was last given up.
+    abandoned_at: Mutex<Option<Instant>>,
     lost_at: Mutex<Option<Instant>>,
     /// Notified when the connection for small calls is closed or reset.
     pub(crate) closed: Notify,
@@ -202,6 +204,7 @@ impl Path {
             wrote_at: Mutex::new(Instant::now()),
             progress_at: Mutex::default(),
             moved_at: Mutex::new(Instant::now()),
+            abandoned_at: Mutex::default(),
             lost_at: Mutex::default(),
             closed: Notify::new(),
         })
@@ -309,7 +312,9 @@ impl Path {
     /// Counts `bytes` as in flight to the peer until the guard is dropped.
     pub(crate) fn sending(self: &Arc<Self>, bytes: usize) -> Sending {
         let before = self.unacknowledged.fetch_add(bytes, Ordering::Relaxed);
-        if (before..before + bytes).contains(&RATE_MIN) {
+        // A new backlog gets time for its first progress frame. One that is sent again after it got stuck does not.
+        let is_repeated = || self.abandoned_at.lock().is_some_and(|at| at.elapsed() < MOVING_FOR);
+        if (before..before + bytes).contains(&RATE_MIN) && !is_repeated() {
             *self.moved_at.lock() = Instant::now();
         }
         Sending { path: self.clone(), bytes }
@@ -338,13 +343,14 @@ impl Path {
         *progress_at = reports.then(|| progress_at.unwrap_or_else(Instant::now));
     }
 
-    /// A progress frame was received.
-    pub(crate) fn bytes_arrived(&self, are_entries: bool) {
-        let now = Instant::now();
-        *self.moved_at.lock() = now;
-        if are_entries {
-            *self.progress_at.lock() = Some(now);
-        }
+    /// A progress frame was received on the connection for entries.
+    pub(crate) fn entries_arrived(&self) {
+        *self.progress_at.lock() = Some(Instant::now());
+    }
+
+    /// A progress frame has shown that large messages get through.
+    pub(crate) fn backlog_moved(&self) {
+        *self.moved_at.lock() = Instant::now();
     }
 
     /// Like [`Path::backlog`], but zero once entries have stopped arriving and the peer has had the time to store them.
@@ -371,10 +377,11 @@ impl Path {
     fn outbound_delay(&self) -> Duration {
         // Most of a backlog waits in its own socket, where it delays no other connection.
         let delay = (self.backlog() / 8).min(QUEUE_DELAY_MAX);
-        let has_stopped = || {
-            self.reports_progress() && self.moved_at.lock().elapsed() > MOVING_FOR + self.heartbeat_slack()
-        };
-        if delay.is_zero() || has_stopped() { Duration::ZERO } else { delay }
+        if delay.is_zero() || self.has_backlog_stopped() { Duration::ZERO } else { delay }
+    }
+
+    fn has_backlog_stopped(&self) -> bool {
+        self.reports_progress() && self.moved_at.lock().elapsed() > MOVING_FOR + self.heartbeat_slack()
     }
 }
 
@@ -386,7 +393,10 @@ pub(crate) struct Sending {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        self.path.unacknowledged.fetch_sub(self.bytes, Ordering::Relaxed);
+        let before = self.path.unacknowledged.fetch_sub(self.bytes, Ordering::Relaxed);
+        if (before - self.bytes..before).contains(&RATE_MIN) && self.path.has_backlog_stopped() {
+            *self.path.abandoned_at.lock() = Some(Instant::now());
+        }
     }
 }
 
@@ -476,7 +486,24 @@ mod tests {
         assert_eq!(path.reply_slack(), QUEUE_DELAY_MAX, "the first report is not due yet");
         weir_env::time::sleep(MOVING_FOR * 2).await;
         assert_eq!(path.reply_slack(), Duration::ZERO);
-        path.bytes_arrived(false);
+        path.backlog_moved();
         assert_eq!(path.reply_slack(), QUEUE_DELAY_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_that_is_sent_again_after_it_got_stuck_extends_no_replies() {
+        let (brief, long) = (MOVING_FOR / 10, MOVING_FOR * 2);
+        for (in_flight_for, pause, expected) in
+            [(long, brief, Duration::ZERO), (brief, brief, QUEUE_DELAY_MAX), (long, long, QUEUE_DELAY_MAX)]
+        {
+            let path = Path::new("2".into(), Arc::default());
+            path.set_reports_progress(true);
+            let first = path.sending(8 << 20);
+            weir_env::time::sleep(in_flight_for).await;
+            drop(first);
+            weir_env::time::sleep(pause).await;
+            let _again = path.sending(8 << 20);
+            assert_eq!(path.reply_slack(), expected, "{in_flight_for:?}, {pause:?}");
+        }
     }
 }

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use weir_auth::BoxIo;
 use weir_env::time::Instant;
 
+use crate::transport::connection::Line;
 use crate::transport::latency::Path;
 
 const HEADER_BYTES: usize = 9;
@@ -46,8 +47,9 @@ impl ProgressIo {
         Self { io, side: Side::Inbound(meter), is_due: true, unsent: &[] }
     }
 
-    pub(crate) fn outbound(io: BoxIo, path: Arc<Path>, carries_entries: bool) -> Self {
-        let scanner = Scanner { path, carries_entries, frames: 0, header: Vec::new(), payload_left: 0 };
+    pub(crate) fn outbound(io: BoxIo, path: Arc<Path>, line: Line) -> Self {
+        let scanner =
+            Scanner { path, line, has_reported: false, frames: 0, header: Vec::new(), payload_left: 0 };
         Self { io, side: Side::Outbound(scanner), is_due: false, unsent: &[] }
     }
 
@@ -135,7 +137,9 @@ impl Meter {
 /// Finds the progress frames among a server's frames, and records them in the path.
 struct Scanner {
     path: Arc<Path>,
-    carries_entries: bool,
+    line: Line,
+    /// Whether a progress frame has followed the one that announces them.
+    has_reported: bool,
     frames: u64,
     /// The part of the next frame's header that has arrived.
     header: Vec<u8>,
@@ -165,7 +169,13 @@ impl Scanner {
             // Each connection decides again, because the peer may have been rolled back to an older release.
             self.path.set_reports_progress(is_progress);
         } else if is_progress {
-            self.path.bytes_arrived(self.carries_entries);
+            if self.line == Line::Bulk {
+                self.path.entries_arrived();
+            }
+            // Small calls, and the headers on a new connection, also cross a link that loses all full-sized packets.
+            if std::mem::replace(&mut self.has_reported, true) && self.line != Line::Urgent {
+                self.path.backlog_moved();
+            }
         }
     }
 }
@@ -212,7 +222,7 @@ mod tests {
     async fn a_commit_gets_more_time_only_while_entries_arrive() {
         // A small buffer splits every frame.
         let ((near, far), path) = (duplex(4), Path::new("2".into(), Arc::default()));
-        let mut client = ProgressIo::outbound(Box::new(near), path.clone(), true);
+        let mut client = ProgressIo::outbound(Box::new(near), path.clone(), Line::Bulk);
         let mut server = ProgressIo::inbound(Box::new(far));
         let (_sending, reported) = (path.sending(1 << 20), [other_frame(), FRAME.to_vec()].concat());
         assert_eq!(pass(&mut server, &mut client, &other_frame(), reported.len()).await, reported);
@@ -228,10 +238,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn small_calls_and_a_new_connection_do_not_show_that_a_backlog_moves() {
+        for (line, reports, is_moving) in
+            [(Line::Urgent, 3, false), (Line::Work, 1, false), (Line::Work, 2, true)]
+        {
+            let ((near, mut server), path) = (duplex(4), Path::new("2".into(), Arc::default()));
+            let mut client = ProgressIo::outbound(Box::new(near), path.clone(), line);
+            let _sending = path.sending(1 << 20);
+            sleep(Duration::from_secs(2)).await;
+            let frames = [other_frame(), FRAME.repeat(1 + reports)].concat();
+            pass(&mut server, &mut client, &frames, frames.len()).await;
+            assert_eq!(path.reply_slack() > Duration::ZERO, is_moving, "{line:?}, {reports}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_peer_that_was_rolled_back_is_not_expected_to_report() {
         let ((near, mut server), path) = (duplex(4), Path::new("2".into(), Arc::default()));
         path.set_reports_progress(true);
-        let mut client = ProgressIo::outbound(Box::new(near), path.clone(), true);
+        let mut client = ProgressIo::outbound(Box::new(near), path.clone(), Line::Bulk);
         let (_sending, frames) = (path.sending(1 << 20), other_frame().repeat(2));
         pass(&mut server, &mut client, &frames, frames.len()).await;
         sleep(Duration::from_secs(10)).await;
