@@ -245,8 +245,12 @@ impl Connection {
     }
 
     fn slack(&self) -> Duration {
+        self.path().reply_slack() + self.dial_slack()
+    }
+
+    fn dial_slack(&self) -> Duration {
         let dialing = !self.trips.lock().established;
-        self.path().reply_slack() + if dialing { self.path().connect_slack() } else { Duration::ZERO }
+        if dialing { self.path().connect_slack() } else { Duration::ZERO }
     }
 
     /// Runs a call that takes one round trip, and uses it to measure the path and to check the connection.
@@ -272,7 +276,8 @@ impl Connection {
             }
             result
         });
-        within(base, || self.slack(), &mut call).await.unwrap_or_else(|| {
+        let slack = || self.path().reply_slack_since(began) + self.dial_slack();
+        within(base, slack, &mut call).await.unwrap_or_else(|| {
             if self.line == Line::Urgent {
                 self.path().timed_out(began);
                 self.dialer.finish_in_background(&self.dialer.late_replies, call);

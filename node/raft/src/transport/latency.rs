@@ -182,8 +182,7 @@ pub(crate) struct Path {
     progress_at: Mutex<Option<Instant>>,
     /// When it last reported that any large message is arriving, or the current backlog began.
     moved_at: Mutex<Instant>,
-    /// When a backlog that had stopped moving was last given up.
-    abandoned_at: Mutex<Option<Instant>>,
+    backlog_began_at: Mutex<Instant>,
     lost_at: Mutex<Option<Instant>>,
     /// Notified when the connection for small calls is closed or reset.
     pub(crate) closed: Notify,
@@ -204,7 +203,7 @@ impl Path {
             wrote_at: Mutex::new(Instant::now()),
             progress_at: Mutex::default(),
             moved_at: Mutex::new(Instant::now()),
-            abandoned_at: Mutex::default(),
+            backlog_began_at: Mutex::new(Instant::now()),
             lost_at: Mutex::default(),
             closed: Notify::new(),
         })
@@ -312,10 +311,10 @@ impl Path {
     /// Counts `bytes` as in flight to the peer until the guard is dropped.
     pub(crate) fn sending(self: &Arc<Self>, bytes: usize) -> Sending {
         let before = self.unacknowledged.fetch_add(bytes, Ordering::Relaxed);
-        // A new backlog gets time for its first progress frame. One that is sent again after it got stuck does not.
-        let is_repeated = || self.abandoned_at.lock().is_some_and(|at| at.elapsed() < MOVING_FOR);
-        if (before..before + bytes).contains(&RATE_MIN) && !is_repeated() {
-            *self.moved_at.lock() = Instant::now();
+        if (before..before + bytes).contains(&RATE_MIN) {
+            let now = Instant::now();
+            *self.backlog_began_at.lock() = now;
+            *self.moved_at.lock() = now;
         }
         Sending { path: self.clone(), bytes }
     }
@@ -368,7 +367,17 @@ impl Path {
 
     /// Slack for the reply to a small request.
     pub(crate) fn reply_slack(&self) -> Duration {
-        let queued = self.outbound_delay().max(self.local.queue_delay());
+        self.reply_slack_behind(self.outbound_delay())
+    }
+
+    /// The same for a request that was sent at `sent`. It cannot queue behind a backlog that began later.
+    pub(crate) fn reply_slack_since(&self, sent: Instant) -> Duration {
+        let is_ahead = sent < *self.backlog_began_at.lock();
+        self.reply_slack_behind(if is_ahead { Duration::ZERO } else { self.outbound_delay() })
+    }
+
+    fn reply_slack_behind(&self, outbound_delay: Duration) -> Duration {
+        let queued = outbound_delay.max(self.local.queue_delay());
         excess(self.round_trip()) * 4 + queued + self.local.peers_busy()
     }
 
@@ -377,11 +386,10 @@ impl Path {
     fn outbound_delay(&self) -> Duration {
         // Most of a backlog waits in its own socket, where it delays no other connection.
         let delay = (self.backlog() / 8).min(QUEUE_DELAY_MAX);
-        if delay.is_zero() || self.has_backlog_stopped() { Duration::ZERO } else { delay }
-    }
-
-    fn has_backlog_stopped(&self) -> bool {
-        self.reports_progress() && self.moved_at.lock().elapsed() > MOVING_FOR + self.heartbeat_slack()
+        let has_stopped = || {
+            self.reports_progress() && self.moved_at.lock().elapsed() > MOVING_FOR + self.heartbeat_slack()
+        };
+        if delay.is_zero() || has_stopped() { Duration::ZERO } else { delay }
     }
 }
 
@@ -393,10 +401,7 @@ pub(crate) struct Sending {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        let before = self.path.unacknowledged.fetch_sub(self.bytes, Ordering::Relaxed);
-        if (before - self.bytes..before).contains(&RATE_MIN) && self.path.has_backlog_stopped() {
-            *self.path.abandoned_at.lock() = Some(Instant::now());
-        }
+        self.path.unacknowledged.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -491,19 +496,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_backlog_that_is_sent_again_after_it_got_stuck_extends_no_replies() {
-        let (brief, long) = (MOVING_FOR / 10, MOVING_FOR * 2);
-        for (in_flight_for, pause, expected) in
-            [(long, brief, Duration::ZERO), (brief, brief, QUEUE_DELAY_MAX), (long, long, QUEUE_DELAY_MAX)]
-        {
-            let path = Path::new("2".into(), Arc::default());
-            path.set_reports_progress(true);
-            let first = path.sending(8 << 20);
-            weir_env::time::sleep(in_flight_for).await;
-            drop(first);
-            weir_env::time::sleep(pause).await;
-            let _again = path.sending(8 << 20);
-            assert_eq!(path.reply_slack(), expected, "{in_flight_for:?}, {pause:?}");
-        }
+    async fn bytes_in_flight_extend_only_the_requests_behind_them() {
+        let (path, earlier) = (Path::new("2".into(), Arc::default()), Instant::now());
+        weir_env::time::sleep(RECHECK).await;
+        let _sending = path.sending(8 << 20);
+        assert_eq!(path.reply_slack_since(earlier), Duration::ZERO);
+        assert_eq!(path.reply_slack_since(Instant::now()), QUEUE_DELAY_MAX);
     }
 }
