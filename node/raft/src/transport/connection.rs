@@ -19,6 +19,7 @@ use crate::Error;
 use crate::transport::access::{Access, Callee, HANDSHAKE_MAX};
 use crate::transport::grpc::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::transport::latency::{Path, QUEUE_DELAY_MAX, transfer_time, window_time, within};
+use crate::transport::line::Line;
 use crate::transport::progress::ProgressIo;
 use crate::transport::shared_calls::SharedCalls;
 use crate::transport::watchdog::{Role, Silence, Watched};
@@ -37,18 +38,6 @@ const CONNECT_PENALTY: Duration = Duration::from_millis(20);
 /// A dial or a small request that timed out continues in the background for this long, to measure it. Otherwise a
 /// latency above the current timeout would never be learned.
 const MEASURE_MAX: Duration = Duration::from_secs(15);
-
-/// The kinds of traffic that each have their own connection to a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Line {
-    /// Log entries.
-    Bulk,
-    /// Heartbeats, votes and other small calls.
-    Urgent,
-    /// Forwarded commands and published messages.
-    Work,
-    Snapshot,
-}
 
 /// Dials one peer.
 #[derive(Clone)]

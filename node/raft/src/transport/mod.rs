@@ -10,6 +10,7 @@ mod connection;
 pub(crate) mod grpc;
 pub(crate) mod handler;
 pub(crate) mod latency;
+mod line;
 pub(crate) mod peers;
 pub(crate) mod progress;
 pub(crate) mod rollback_suspects;

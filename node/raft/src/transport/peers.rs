@@ -27,12 +27,13 @@ use weir_store::GroupId;
 
 use crate::protocol::types::RpcError;
 use crate::transport::access::Access;
-use crate::transport::connection::{Connection, DialError, Dialer, Line};
+use crate::transport::connection::{Connection, DialError, Dialer};
 use crate::transport::grpc::{
     HEADER_CLUSTER, HEADER_FROM, HEADER_FROM_HEX, HEADER_GROUP, HEADER_KIND, HEADER_TO, MESSAGE_BYTES_MAX,
     NO_GROUP, RawCodec, method,
 };
 use crate::transport::latency::{Local, Path, excess};
+use crate::transport::line::Line;
 use crate::transport::rollback_suspects::RollbackSuspects;
 use crate::transport::shared_calls::PART_BYTES_MAX;
 use crate::transport::vitals::{DiskSpeed, LinkSpeed};

@@ -14,8 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use weir_auth::BoxIo;
 use weir_env::time::Instant;
 
-use crate::transport::connection::Line;
 use crate::transport::latency::Path;
+use crate::transport::line::Line;
 
 const HEADER_BYTES: usize = 9;
 /// Length 0, type 0xf7, no flags, stream 0. Part of the protocol.
