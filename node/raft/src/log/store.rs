@@ -183,7 +183,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.pacing.hurry();
         self.lease.saving_vote(*vote);
         if !planted::skips_saving_vote() {
-            let _write = self.lease.peers.local().vitals.begin_wal_write(began);
+            let _write = self.lease.peers.local().vitals.begin_wal_write(began, 0);
             self.log.save_vote(wire::encode_vote(vote)).await.map_err(failed)?;
         }
         self.lease.vote_saved(began);
@@ -214,7 +214,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let (mut encoded, began) = (Vec::new(), Instant::now());
-        let (mut bytes, mut first_own) = (0, None);
+        let (mut bytes, mut all_bytes, mut first_own) = (0, 0, None);
         let mut sync = self.log.id() == META_LOG;
         for entry in entries {
             // Always sync a membership change. A replica that lost one in a power loss could count votes against an
@@ -239,11 +239,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 bytes = 0;
             }
             bytes += entry.data.len();
+            all_bytes += entry.data.len();
             encoded.push(entry);
         }
         let (local, began) = (self.lease.peers.local().clone(), Instant::now());
         let pacing = self.pacing.clone();
-        let write = local.vitals.begin_wal_write(began);
+        let write = local.vitals.begin_wal_write(began, all_bytes);
         // On a full disk, the appends below wait until there is space again. Returning an error instead would make
         // openraft stop the group permanently.
         let done = Box::new(move |done: Result<(), weir_store::Error>| {

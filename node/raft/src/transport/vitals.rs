@@ -24,6 +24,8 @@ const TIMELY_BETWEEN_MAX: u64 = 12;
 const DISK_SAMPLES: usize = 4;
 /// Two writes are enough if they took this long together.
 const DISK_SAMPLED_TIME: Duration = Duration::from_millis(1500);
+/// A healthy disk writes at least this many bytes per second.
+const DISK_RATE_MIN: usize = 8 << 20;
 /// A slower write of our own is a fault, and says nothing about the disks of peers.
 const TOLERATED_WRITE_MAX: Duration = Duration::from_millis(600);
 
@@ -50,7 +52,7 @@ pub struct DiskSpeed {
     pub fastest: Duration,
     /// The slowest of them, however long ago.
     pub slowest: Duration,
-    /// How long writes have been waiting without one of them completing.
+    /// How long writes have been waiting without one of them completing, beyond the time that very large ones need.
     pub waiting: Duration,
 }
 
@@ -141,6 +143,8 @@ struct DiskWrites {
     /// The durations of the last writes that did not overlap, and when each ended.
     samples: VecDeque<(Duration, Instant)>,
     waiting: usize,
+    /// The time that the sizes of those writes explain.
+    allowance: Duration,
     /// When a write last completed, or began while none was waiting.
     progress_at: Option<Instant>,
 }
@@ -149,6 +153,7 @@ struct DiskWrites {
 pub(crate) struct WalWrite {
     disk: Arc<Mutex<DiskWrites>>,
     began: Instant,
+    allowance: Duration,
 }
 
 impl Drop for WalWrite {
@@ -156,6 +161,7 @@ impl Drop for WalWrite {
         let now = Instant::now();
         let mut disk = self.disk.lock();
         disk.waiting -= 1;
+        disk.allowance -= self.allowance;
         disk.progress_at = Some(now);
         if disk.samples.back().is_none_or(|(_, ended)| self.began >= *ended) {
             if disk.samples.len() == DISK_SAMPLES {
@@ -167,13 +173,17 @@ impl Drop for WalWrite {
 }
 
 impl Vitals {
-    pub(crate) fn begin_wal_write(&self, began: Instant) -> WalWrite {
+    /// A leader writes a large entry before its peers have it, so their disks cannot show what is normal for it.
+    pub(crate) fn begin_wal_write(&self, began: Instant, bytes: usize) -> WalWrite {
+        // Whole seconds, so that ordinary writes that pile up at a hung disk excuse nothing.
+        let allowance = Duration::from_secs((bytes / DISK_RATE_MIN) as u64);
         let mut disk = self.disk.lock();
         if disk.waiting == 0 {
             disk.progress_at = Some(began);
         }
         disk.waiting += 1;
-        WalWrite { disk: self.disk.clone(), began }
+        disk.allowance += allowance;
+        WalWrite { disk: self.disk.clone(), began, allowance }
     }
 
     pub(crate) fn disk_speed(&self) -> DiskSpeed {
@@ -186,10 +196,11 @@ impl Vitals {
             durations().min().filter(|_| disk.samples.len() == DISK_SAMPLES)
         };
         let is_current = disk.samples.back().is_some_and(|(_, ended)| ended.elapsed() < WINDOW);
+        let waiting = disk.progress_at.filter(|_| disk.waiting > 0).map_or(Duration::ZERO, |at| at.elapsed());
         DiskSpeed {
             fastest: fastest.filter(|_| is_current).unwrap_or_default(),
             slowest: durations().max().unwrap_or_default(),
-            waiting: disk.progress_at.filter(|_| disk.waiting > 0).map_or(Duration::ZERO, |at| at.elapsed()),
+            waiting: waiting.saturating_sub(disk.allowance),
         }
     }
 
@@ -298,5 +309,17 @@ mod tests {
         assert_eq!(speed_after(&[1, 3000], false), LinkSpeed::Doubtful);
         assert_eq!(speed_after(&[1, 3000, 1], false), LinkSpeed::Normal);
         assert_eq!(speed_after(&[&[1, 200, 200, 200][..], &[50; 200]].concat(), false), LinkSpeed::Normal);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_large_write_explains_a_wait_for_the_disk() {
+        let (vitals, seconds) = (Vitals::default(), Duration::from_secs);
+        let _small = Vec::from_iter((0..100).map(|_| vitals.begin_wal_write(Instant::now(), 1 << 20)));
+        let large = vitals.begin_wal_write(Instant::now(), 512 << 20);
+        weir_env::time::sleep(seconds(67)).await;
+        assert_eq!(vitals.disk_speed().waiting, seconds(3));
+        drop(large);
+        weir_env::time::sleep(seconds(5)).await;
+        assert_eq!(vitals.disk_speed().waiting, seconds(5));
     }
 }
