@@ -25,7 +25,7 @@ const DISK_SAMPLES: usize = 4;
 /// Two writes are enough if they took this long together.
 const DISK_SAMPLED_TIME: Duration = Duration::from_millis(1500);
 /// A healthy disk writes at least this many bytes per second.
-const DISK_RATE_MIN: usize = 8 << 20;
+const DISK_RATE_MIN: usize = 32 << 20;
 /// A slower write of our own is a fault, and says nothing about the disks of peers.
 const TOLERATED_WRITE_MAX: Duration = Duration::from_millis(600);
 
@@ -50,9 +50,9 @@ pub enum LinkSpeed {
 pub struct DiskSpeed {
     /// The fastest of the last few writes, or zero if there were none lately.
     pub fastest: Duration,
-    /// The slowest of them, however long ago.
+    /// The slowest of them, however long ago, or the whole current wait if that is longer.
     pub slowest: Duration,
-    /// How long writes have been waiting without one of them completing, beyond the time that very large ones need.
+    /// How long writes have been waiting without one of them completing, beyond the time that the largest needs.
     pub waiting: Duration,
 }
 
@@ -143,8 +143,8 @@ struct DiskWrites {
     /// The durations of the last writes that did not overlap, and when each ended.
     samples: VecDeque<(Duration, Instant)>,
     waiting: usize,
-    /// The time that the sizes of those writes explain.
-    allowance: Duration,
+    /// For each very large one among those writes, the time that its size explains.
+    allowances: Vec<Duration>,
     /// When a write last completed, or began while none was waiting.
     progress_at: Option<Instant>,
 }
@@ -161,7 +161,9 @@ impl Drop for WalWrite {
         let now = Instant::now();
         let mut disk = self.disk.lock();
         disk.waiting -= 1;
-        disk.allowance -= self.allowance;
+        if let Some(at) = disk.allowances.iter().position(|allowance| *allowance == self.allowance) {
+            disk.allowances.swap_remove(at);
+        }
         disk.progress_at = Some(now);
         if disk.samples.back().is_none_or(|(_, ended)| self.began >= *ended) {
             if disk.samples.len() == DISK_SAMPLES {
@@ -182,7 +184,7 @@ impl Vitals {
             disk.progress_at = Some(began);
         }
         disk.waiting += 1;
-        disk.allowance += allowance;
+        disk.allowances.extend((!allowance.is_zero()).then_some(allowance));
         WalWrite { disk: self.disk.clone(), began, allowance }
     }
 
@@ -199,8 +201,8 @@ impl Vitals {
         let waiting = disk.progress_at.filter(|_| disk.waiting > 0).map_or(Duration::ZERO, |at| at.elapsed());
         DiskSpeed {
             fastest: fastest.filter(|_| is_current).unwrap_or_default(),
-            slowest: durations().max().unwrap_or_default(),
-            waiting: waiting.saturating_sub(disk.allowance),
+            slowest: durations().fold(waiting, Duration::max),
+            waiting: waiting.saturating_sub(disk.allowances.iter().copied().max().unwrap_or_default()),
         }
     }
 
@@ -315,11 +317,14 @@ mod tests {
     async fn only_a_large_write_explains_a_wait_for_the_disk() {
         let (vitals, seconds) = (Vitals::default(), Duration::from_secs);
         let _small = Vec::from_iter((0..100).map(|_| vitals.begin_wal_write(Instant::now(), 1 << 20)));
-        let large = vitals.begin_wal_write(Instant::now(), 512 << 20);
-        weir_env::time::sleep(seconds(67)).await;
-        assert_eq!(vitals.disk_speed().waiting, seconds(3));
-        drop(large);
-        weir_env::time::sleep(seconds(5)).await;
-        assert_eq!(vitals.disk_speed().waiting, seconds(5));
+        let [larger, large] =
+            [512, 64].map(|megabytes| vitals.begin_wal_write(Instant::now(), megabytes << 20));
+        weir_env::time::sleep(seconds(19)).await;
+        assert_eq!((vitals.disk_speed().waiting, vitals.disk_speed().slowest), (seconds(3), seconds(19)));
+        for (write, expected) in [(larger, seconds(3)), (large, seconds(5))] {
+            drop(write);
+            weir_env::time::sleep(seconds(5)).await;
+            assert_eq!(vitals.disk_speed().waiting, expected);
+        }
     }
 }
