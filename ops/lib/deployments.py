@@ -12,6 +12,8 @@ from typing import Any
 
 import redis
 from local_cluster import PLAIN, Node, free_ports
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from lib.driver import ROOT, Failure
 from lib.peer_links import PeerLinks
@@ -25,6 +27,7 @@ REPLICA, SENTINEL = NODES, 2 * NODES
 SLOTS, HOME_STEP = 16_384, 10_125
 SWITCH_SECONDS_MAX = 2
 SWITCH_TIMEOUT_SECONDS = 30
+ISOLATION_NOTICED_SECONDS = 5
 
 
 def call(port: int, *words: str | int) -> Any:
@@ -148,6 +151,19 @@ class WeirDeployment:
     def isolate_leader(self) -> None:
         assert self.links, "needs peer_links"
         self.links.isolate(self.nodes.index(self.victim) + 1)
+
+    def wait_isolation_noticed(self) -> None:
+        """Returns once the isolated node's sentinel names no master. That takes two failed calls to each peer."""
+        deadline = time.monotonic() + ISOLATION_NOTICED_SECONDS
+        port, no_retry = self.victim.port + SENTINEL, Retry(NoBackoff(), 0)
+        with (
+            redis.Redis(HOST, port, protocol=2, socket_timeout=10, retry=no_retry) as sentinel,
+            contextlib.suppress(redis.ConnectionError),
+        ):
+            while time.monotonic() < deadline:
+                sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME)
+                time.sleep(0.1)
+            raise Failure(f"the isolated sentinel still names a master after {ISOLATION_NOTICED_SECONDS} s")
 
     def restart(self) -> None:
         """Returns once the node leads its share of the shards again."""
