@@ -18,6 +18,7 @@ async fn open_export(connection: &mut Connection) -> Opened {
 }
 
 /// One client adds a key to each shard in turn, so in any consistent cut the counts differ by at most one, in order.
+/// Some cuts start together on two nodes, and collide.
 #[tokio::test]
 async fn a_cut_is_consistent_across_shards() {
     let cluster = start(3, "--plain-port {plain-port} --durability os").await;
@@ -35,14 +36,20 @@ async fn a_cut_is_consistent_across_shards() {
             assert_eq!(ask(&mut plain, &format!("SET {{{tag}}}{number} v")).await, "OK");
         }
     });
+    let mut rival = connect(&cluster, 2).await;
     let (mut cuts, mut keys) = (0, 0);
     while cuts < 200 || keys < 50 {
         assert!(!writer.is_finished());
-        let opened = open_export(&mut admin).await;
-        let counts: Vec<u64> = opened.cut.shards.iter().map(|shard| shard.keys).collect();
-        assert!(counts.is_sorted_by(|a, b| a >= b) && counts[0] <= counts[2] + 1, "{counts:?}");
-        assert_eq!(ask(&mut admin, &format!("WEIR EXPORT END {}", opened.id)).await, "OK");
-        (cuts, keys) = (cuts + 1, counts[0]);
+        let exports = match cuts % 10 {
+            0 => <[_; 2]>::from(tokio::join!(open_export(&mut admin), open_export(&mut rival))).into(),
+            _ => vec![open_export(&mut admin).await],
+        };
+        for opened in exports {
+            let counts: Vec<u64> = opened.cut.shards.iter().map(|shard| shard.keys).collect();
+            assert!(counts.is_sorted_by(|a, b| a >= b) && counts[0] <= counts[2] + 1, "{counts:?}");
+            assert_eq!(ask(&mut admin, &format!("WEIR EXPORT END {}", opened.id)).await, "OK");
+            (cuts, keys) = (cuts + 1, counts[0]);
+        }
     }
     writer.abort();
     let read = format!("WEIR EXPORT READ {} 0 {} 0", first.id, first.holders[&0].0);

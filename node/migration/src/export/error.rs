@@ -16,6 +16,14 @@ pub(super) enum Error {
     /// The shard may have accepted writes between its clone and the end of the cut.
     #[error("TRYAGAIN shard {} changed its leader, or the cut took too long", .0.0)]
     CloneOutdated(ShardId),
+    /// Another cut has paused one of the shards. Coordinators recognize the text, so it must not change.
+    #[error("TRYAGAIN another export or backup is starting")]
+    Collision,
+    /// A shard's last pause failed too recently. Coordinators recognize this text too.
+    #[error("TRYAGAIN writes are catching up after an export or backup failed to start")]
+    Cooldown,
+    #[error("TRYAGAIN the node is stopping")]
+    Stopping,
     #[error("TRYAGAIN slots were changing their owner during the cut")]
     SlotsMoving,
     #[error("ERR slots have moved to another shard: run the command again after the migration")]
@@ -65,6 +73,12 @@ impl Error {
     /// start with a code. Those of a node that is still starting, for example, do not.
     pub(super) fn from_peer(node: &str, error: weir_raft::Error) -> Error {
         match error {
+            weir_raft::Error::Remote { reason, .. } if reason == Error::Cooldown.to_string() => {
+                Error::Cooldown
+            }
+            weir_raft::Error::Remote { reason, .. } if reason == Error::Collision.to_string() => {
+                Error::Collision
+            }
             weir_raft::Error::Remote { reason, .. }
                 if matches!(reason.split_once(' '), Some(("ERR" | "TRYAGAIN", _))) =>
             {

@@ -1,10 +1,11 @@
 //! The clones that open exports keep on this node.
 
+use super::claims::Claims;
 use super::error::Error;
 use super::{CHUNK_WEIGHT, PAUSE_MAX, ShardCut};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
@@ -17,12 +18,17 @@ use weir_stream::transfer::{self, Slice};
 /// A clone keeps overwritten and deleted data in memory, so their number and idle time are bounded.
 const EXPORTS_MAX: usize = 4;
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How many ended exports are remembered. Each waiting client adds about 30 per second.
+const ENDED_MAX: usize = 1024;
 /// Items that are freed between two yields.
 const FREE_BUDGET: usize = 1000;
 
 pub(super) struct Holder {
     env: Env,
     exports: Mutex<BTreeMap<u64, Export>>,
+    claims: Claims,
+    /// The exports that ended last. An `End` can overtake a `Pause`, which would otherwise last until it expires.
+    ended: Mutex<VecDeque<u64>>,
 }
 
 struct Export {
@@ -38,11 +44,16 @@ enum Call {
 
 impl Holder {
     pub(super) fn new(env: Env) -> Arc<Holder> {
-        Arc::new(Holder { env, exports: Mutex::default() })
+        Arc::new(Holder {
+            env,
+            exports: Mutex::default(),
+            claims: Claims::default(),
+            ended: Mutex::default(),
+        })
     }
 
     /// Pauses the shard's writes, for at most [`PAUSE_MAX`], and clones it. With `after`, only the keys with later
-    /// versions are read.
+    /// versions are read. Fails at once if the shard cannot be claimed.
     pub(super) async fn pause(
         self: &Arc<Self>,
         id: u64,
@@ -50,6 +61,7 @@ impl Holder {
         after: Option<Vec<(SlotRange, u64)>>,
     ) -> Result<ShardCut, Error> {
         let (number, until) = (shard.id(), Instant::now() + PAUSE_MAX);
+        let claim = self.claims.claim(number)?;
         let (sender, mut calls) = mpsc::channel(1);
         self.register(id, number, sender)?;
         let paused = timeout_at!(until, shard.pause_writes()).await;
@@ -71,6 +83,7 @@ impl Holder {
             let resumed = async {
                 let Some(Call::Resume(reply)) = calls.recv().await else { return false };
                 let current = pause.end().await;
+                claim.release(current);
                 reply.send(current).is_ok() && current
             };
             if timeout_at!(until, resumed).await == Ok(true) {
@@ -108,12 +121,19 @@ impl Holder {
     }
 
     pub(super) fn end(&self, id: u64) {
-        self.exports.lock().remove(&id);
+        let mut exports = self.exports.lock();
+        exports.remove(&id);
+        let mut ended = self.ended.lock();
+        ended.truncate(ENDED_MAX - 1);
+        ended.push_front(id);
     }
 
     fn register(self: &Arc<Self>, id: u64, shard: ShardId, sender: mpsc::Sender<Call>) -> Result<(), Error> {
         let mut exports = self.exports.lock();
-        // A cut that failed may have registered here after its coordinator ended it.
+        if self.ended.lock().contains(&id) {
+            return Err(Error::CloneOutdated(shard));
+        }
+        // The coordinator of a failed cut may have crashed before it could end it.
         exports.retain(|_, export| export.shards.values().any(|sender| !sender.is_closed()));
         if !exports.contains_key(&id) && exports.len() >= EXPORTS_MAX {
             return Err(Error::TooManyExports { max: EXPORTS_MAX, idle_s: IDLE_MAX.as_secs() });
@@ -165,5 +185,19 @@ async fn serve_chunks(slice: &Slice, calls: &mut mpsc::Receiver<Call>) {
             true => latest.clone(),
             false => Err(Error::OutOfOrder { next }),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_pause_that_arrives_after_its_end_is_refused() {
+        let holder = Holder::new(Env::system());
+        let (sender, _calls) = mpsc::channel(1);
+        holder.end(1);
+        assert!(matches!(holder.register(1, ShardId(0), sender.clone()), Err(Error::CloneOutdated(_))));
+        assert!(holder.register(2, ShardId(0), sender).is_ok());
     }
 }

@@ -4,6 +4,8 @@
 //! them. If no leader changed and no pause expired in between, all clones were current at one instant. Each clone stays
 //! on the node that made it until the export ends or goes idle.
 
+mod claims;
+mod cut;
 mod error;
 mod holder;
 
@@ -129,6 +131,7 @@ enum Request {
 /// Coordinates exports, and keeps the clones of the shards that this node led at their cuts.
 ///
 /// All errors are complete error replies. Those that start with `TRYAGAIN` are transient.
+#[derive(Clone)]
 pub struct Exports {
     env: Env,
     peers: Peers,
@@ -147,7 +150,7 @@ impl Exports {
     /// Opens an export, by taking a consistent cut of all shards.
     ///
     /// # Errors
-    /// A shard has no leader or changed it, slots are changing their owner, or too many exports are open.
+    /// A shard has no leader or changed it, slots are changing their owner, or too many exports are open or opening.
     pub async fn open(&self) -> Result<Opened, String> {
         Ok(self.open_after(None).await?)
     }
@@ -164,24 +167,7 @@ impl Exports {
             .as_ref()
             .filter(|_| position.role == Role::Replaced)
             .ok_or(Error::NotReplaced)?;
-        Ok(self.open_after(Some(&takeover.versions)).await?)
-    }
-
-    async fn open_after(&self, versions: Option<&[(SlotRange, u64)]>) -> Result<Opened, Error> {
-        let (id, map) = (self.env.rng.u64() >> 1, self.topology.map());
-        let leaders = map.shards.iter().map(|shard| Ok((shard.id, self.leader(shard.id)?)));
-        let leaders: Vec<(ShardId, NodeId)> = leaders.collect::<Result<_, Error>>()?;
-        match self.cut(id, &leaders, versions).await {
-            Ok(cut) => {
-                let name = |node| map.node(node).map(|node| node.name.clone()).unwrap_or_default();
-                let holders = leaders.iter().map(|(shard, node)| (shard.0, (*node, name(*node)))).collect();
-                Ok(Opened { id, cut, holders })
-            }
-            Err(error) => {
-                self.end(id).await;
-                Err(error)
-            }
-        }
+        Ok(self.open_after(Some(takeover.versions.clone())).await?)
     }
 
     /// Returns a chunk of a shard from the node that has its clone, or `None` after the last. Chunks are read in order,
@@ -201,12 +187,12 @@ impl Exports {
 
     /// Restarts an export's idle timer.
     pub async fn touch(&self, id: u64) {
-        self.broadcast(|| Request::Touch { id }).await;
+        self.broadcast(|_| true, || Request::Touch { id }).await;
     }
 
     /// Frees an export's clones.
     pub async fn end(&self, id: u64) {
-        self.broadcast(|| Request::End { id }).await;
+        self.broadcast(|_| true, || Request::End { id }).await;
     }
 
     /// Returns the digest of each key that exists, from the shard's leader. See [`Hasher::new`] for `horizon_ms`.
@@ -273,40 +259,13 @@ impl Exports {
         })
     }
 
-    async fn cut(
-        &self,
-        id: u64,
-        leaders: &[(ShardId, NodeId)],
-        after: Option<&[(SlotRange, u64)]>,
-    ) -> Result<Cut, Error> {
-        let pause = |shard| match after {
-            None => Request::Pause { id, shard },
-            Some(versions) => Request::PauseAfter { id, shard, versions: versions.to_vec() },
-        };
-        let pauses = leaders.iter().map(|&(shard, node)| self.call(node, pause(shard)));
-        let shards: Vec<ShardCut> = futures_util::future::try_join_all(pauses).await?;
-        let map = self.topology.map();
-        let resumes =
-            leaders.iter().map(|&(shard, node)| self.call::<()>(node, Request::Resume { id, shard }));
-        join_all(resumes).await.into_iter().collect::<Result<(), Error>>()?;
-        if !partition_all_slots(shards.iter().map(|shard| SlotSet::new(shard.slots.clone()))) {
-            return Err(Error::SlotsMoving);
-        }
-        Ok(Cut {
-            cluster_id: map.cluster_id.clone(),
-            shards,
-            users: map.users.list(self.acl.required()),
-            libraries: map.functions.libraries().clone(),
-        })
-    }
-
     fn leader(&self, shard: ShardId) -> Result<NodeId, Error> {
         self.topology.view().live_leader(shard).map(|node| node.number).ok_or(Error::NoLeader(shard))
     }
 
-    async fn broadcast(&self, request: impl Fn() -> Request) {
+    async fn broadcast(&self, to: impl Fn(NodeId) -> bool, request: impl Fn() -> Request) {
         let view = self.topology.view();
-        let nodes = view.map.nodes.iter().filter(|node| view.reachable(node.number));
+        let nodes = view.map.nodes.iter().filter(|node| to(node.number) && view.reachable(node.number));
         join_all(nodes.map(|node| self.call::<()>(node.number, request()))).await;
     }
 
