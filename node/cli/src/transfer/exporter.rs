@@ -1,9 +1,9 @@
 //! Reads one consistent cut of the cluster.
 
-use super::link::{LONG_TIMEOUT, Prefer, REQUEST_TIMEOUT, Request};
+use super::link::{LONG_TIMEOUT, Link, Prefer, REQUEST_TIMEOUT, Request};
 use super::target::{Target, typed};
 use crate::read_only::warn_if_behind;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -74,14 +74,14 @@ impl Exporter {
     /// Each shard of the cut can be read once.
     pub(crate) fn chunks(&self, shard: u32) -> Chunks {
         let (node, name) = self.opened.holders[&shard].clone();
-        let (id, mut link) = (self.opened.id, self.target.link(Prefer::Node(name)));
+        let (id, mut link) = (self.opened.id, self.target.link(Prefer::Node(name.clone())));
         let (sender, receiver) = mpsc::channel(1);
         let mut fetch = JoinSet::new();
         fetch.spawn(async move {
             for chunk in 0u64.. {
                 let Ok(permit) = sender.reserve().await else { return };
                 let request = Request::new(&format!("WEIR EXPORT READ {id} {shard} {node} {chunk}"), []);
-                let result = link.call(&request, LONG_TIMEOUT).await.map_err(Into::into).and_then(typed);
+                let result = read_from(&name, &mut link, &request).await;
                 let more = matches!(result, Ok(Some(_)));
                 permit.send(result);
                 if !more {
@@ -95,6 +95,29 @@ impl Exporter {
     /// Frees the cut's memory in the cluster.
     pub(crate) async fn finish(self) {
         self.target.end(&end_command(self.opened.id)).await;
+    }
+}
+
+/// Reads a chunk from the only node that has its clone. A large key can take minutes, so the timeout of the read is too
+/// long to detect that the node has frozen.
+async fn read_from(holder: &str, link: &mut Link, request: &Request) -> Result<Option<Bytes>> {
+    let route = link.route();
+    let until_down = async {
+        loop {
+            sleep(REQUEST_TIMEOUT).await;
+            if !route.is_up(holder).await {
+                return;
+            }
+        }
+    };
+    let reply = tokio::select! {
+        reply = link.call(request, LONG_TIMEOUT) => Some(reply),
+        () = until_down => None,
+    };
+    match reply {
+        Some(Ok(value)) => typed(value),
+        Some(Err(failure)) if !failure.is_transient() || route.is_up(holder).await => Err(failure.into()),
+        _ => bail!("node {holder} stopped replying while its data was being copied: run the command again"),
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::connection::{Connection, Connector, Failure};
 use crate::session::POLL;
 use crate::terminal::{note, printable};
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,6 +21,8 @@ const RETRY_FOR: Duration = Duration::from_secs(30);
 const QUIET_FOR: Duration = Duration::from_secs(2);
 /// A leader that cannot be reached this quickly is reached through another node.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Enough for a status report, which itself waits for nodes that do not reply.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How to reach one cluster.
 pub(super) struct Route {
@@ -63,6 +66,10 @@ impl Request {
 impl Link {
     pub(super) fn new(route: Arc<Route>, prefer: Prefer) -> Link {
         Link { route, prefer, next: 0, connection: None }
+    }
+
+    pub(super) fn route(&self) -> Arc<Route> {
+        self.route.clone()
     }
 
     /// Sends a request that is safe to repeat, and repeats it on other nodes after transient failures.
@@ -127,6 +134,13 @@ impl Link {
 }
 
 impl Route {
+    /// Whether the node replies, either to this process or to any member that does.
+    pub(super) async fn is_up(&self, name: &str) -> bool {
+        let probes = self.addresses.iter().map(|address| timeout(PROBE_TIMEOUT, self.connect(address)));
+        let mut reports = join_all(probes).await.into_iter().flatten().flatten();
+        reports.any(|(_, status)| status.node(name).is_some_and(|node| node.up))
+    }
+
     /// Through a tunnel, an advertised address may lead to a different cluster.
     async fn connect(&self, address: &str) -> Result<(Connection, Status), Failure> {
         let mut connection = self.connector.connect(address).await?;

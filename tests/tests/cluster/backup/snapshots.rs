@@ -4,7 +4,7 @@ use super::{cluster, contents, populate, run, run_json};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
-use weir_harness::testing::{ask, ask_until, assert_has, plain, script};
+use weir_harness::testing::{ask, ask_until, assert_has, leader_of, plain, run_weir, script, wait_until};
 
 const LIBRARY: &str = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)";
 
@@ -133,4 +133,24 @@ async fn the_first_format_stays_readable() {
             FLUSHALL => OK";
         script(&mut c, expected).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "long: run by `just test-long`"]
+async fn a_node_that_freezes_during_a_backup_is_named() {
+    let mut cluster = cluster(3, 1).await;
+    let (mut client, value) = (plain(&cluster, 0).await, "x".repeat(1 << 20));
+    for _ in 0..200 {
+        client.call(&["XADD", "big", "*", "v", &value], Duration::from_secs(30)).await.unwrap();
+    }
+    let (leader, dir) = (leader_of(&cluster, "big").await, cluster.dir.path().join("copies"));
+    let create = format!("backup create {}", dir.display());
+    let running = cluster.spawn_weir(leader, &create).unwrap();
+    wait_until("the copy has started", async || dir.join("backups").exists()).await;
+    cluster.pause(leader).unwrap();
+
+    let output = running.finish().await.unwrap();
+    assert_eq!(output.code, Some(1), "{output}");
+    assert_has(&output.stderr, &format!("node n{} stopped replying", leader + 1));
+    run_weir(&cluster, (leader + 1) % 3, &create, 0).await;
 }
