@@ -44,3 +44,9 @@ def frozen_limit(client: str, fault: str) -> str:
         case "node-redis" | "redis-py" | "redis-py-replica" | "vertx" | "rueidis" | "valkey-go", "freeze-first":
             return "the client keeps waiting for the frozen sentinel"
     return ""
+
+
+def claim_seconds(client: str) -> int:
+    """Returns how long the client leaves a message pending if the node failed before its delivery was sent."""
+    # Watermill's defaults: a MaxIdleTime of 60 s, checked every 5 s.
+    return 65 if client == "watermill" else 0
