@@ -13,6 +13,11 @@ pub(super) fn add(script: &mut Builder) {
         _ => *pick(script.rng, &["aabbc", "aaabc"]),
     };
     script.script().layout.zones = zones.chars().map(String::from).collect();
+    if !grows && script.script().layout.first_level {
+        // Level 1 places replicas without regard to zones, and finalizing the upgrade only warns about that.
+        script.push(Action::Command(Rebalance { replicas: None }));
+        script.push(Action::Converge);
+    }
     if grows {
         script.join();
         script.operate(Rebalance { replicas: None });
