@@ -54,6 +54,8 @@ struct BlockFile {
     /// The total length of its [`BlockRecord`]s.
     referenced: AtomicU64,
     damaged: AtomicBool,
+    /// See [`FileUsage::vacated`].
+    vacated: AtomicBool,
 }
 
 /// A record. Its file exists for as long as this does.
@@ -110,10 +112,11 @@ impl OpenRecord {
 pub struct FileSet(Arc<[Arc<BlockFile>]>);
 
 impl FileSet {
-    /// The files of these records.
+    /// The files of these records. The state may have come to use a vacated file again, so they no longer count as such.
     pub fn of<'a>(records: impl Iterator<Item = &'a BlockRecord>) -> FileSet {
         let mut files = BTreeMap::new();
         records.for_each(|record| _ = files.entry(record.file.number).or_insert_with(|| record.file.clone()));
+        files.values().for_each(|file| file.vacated.store(false, Relaxed));
         FileSet(files.into_values().collect())
     }
 
@@ -137,9 +140,10 @@ impl FileSet {
         self.obsolete().map(|file| file.len.load(Relaxed)).sum()
     }
 
-    /// Whether one of the obsolete files is damaged, so that this snapshot cannot be sent but a newer one could.
+    /// Whether a file that the state no longer needs is damaged, so that this snapshot cannot be sent but a newer one could.
     pub fn has_obsolete_damage(&self) -> bool {
         self.obsolete().any(|file| file.damaged.load(Relaxed))
+            || self.0.iter().any(|file| file.vacated.load(Relaxed))
     }
 
     fn obsolete(&self) -> impl Iterator<Item = &Arc<BlockFile>> {
@@ -159,6 +163,8 @@ pub struct FileUsage {
     pub referenced_bytes: u64,
     /// Whether damage has been found in it.
     pub damaged: bool,
+    /// Whether it is damaged, and the state had no blocks in it at the last survey. An export's clone may still have some.
+    pub vacated: bool,
 }
 
 /// The directory of block files. Clones share it.
@@ -460,6 +466,14 @@ impl BlockFiles {
         self.seal()
     }
 
+    /// Records whether the current state has no more blocks in the damaged file `number`. Does not block.
+    #[doc(hidden)]
+    pub fn set_vacated(&self, number: u64, vacated: bool) {
+        if let Some(file) = self.0.files.lock().get(&number) {
+            file.vacated.store(vacated, Relaxed);
+        }
+    }
+
     /// The state of every file. Does not block.
     pub fn usage(&self) -> Vec<FileUsage> {
         let usage = |file: &Arc<BlockFile>| FileUsage {
@@ -467,6 +481,7 @@ impl BlockFiles {
             bytes: file.len.load(Relaxed),
             referenced_bytes: file.referenced.load(Relaxed),
             damaged: file.damaged.load(Relaxed),
+            vacated: file.vacated.load(Relaxed),
         };
         self.0.files.lock().values().map(usage).collect()
     }

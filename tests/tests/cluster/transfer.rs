@@ -7,7 +7,7 @@ use weir_harness::testing::{ask, ask_value, connect, script, start};
 use weir_migration::export::{Opened, decode};
 use weir_resp::Value;
 
-async fn open_export(connection: &mut Connection) -> Opened {
+pub(crate) async fn open_export(connection: &mut Connection) -> Opened {
     loop {
         match ask_value(connection, "WEIR EXPORT OPEN").await {
             Value::Bulk(reply) => return decode(&reply).expect("a cut"),

@@ -41,7 +41,7 @@ impl Status {
         self.initialized.store(machine.is_founded(), Ordering::Release);
     }
 
-    pub(super) fn is_initialized(&self) -> bool {
+    pub(crate) fn is_initialized(&self) -> bool {
         self.initialized.load(Ordering::Acquire)
     }
 

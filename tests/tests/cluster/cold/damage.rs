@@ -2,10 +2,12 @@
 
 use super::{SMALL_FILES, append, assert_entries, block_files, local, start_limited};
 use super::{total, value, wait_cold, wait_metric};
+use crate::transfer::open_export;
 use anyhow::Result;
 use std::path::PathBuf;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, plain, prepare, script, wait_for, wait_until};
+use weir_harness::testing::{ask, leader_of, plain, prepare, script, wait_for, wait_until};
+use weir_migration::export::Opened;
 
 const ENTRIES: u64 = 5000;
 
@@ -59,6 +61,24 @@ async fn a_read_and_the_scrub_find_damage_and_another_replica_repairs_it() -> Re
         assert_entries(&mut local(&cluster, node).await, "s", 1..=ENTRIES).await;
         assert_eq!(total(&cluster, node, "weir_block_damage_total").await, 0);
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_open_export_does_not_delay_a_repair() -> Result<()> {
+    let cluster = start_limited(3, 1).await;
+    let mut client = plain(&cluster, 0).await;
+    append(&mut client, &["s"], 1..=ENTRIES).await;
+    let leader = leader_of(&cluster, "s").await;
+    wait_cold(&cluster, leader, ENTRIES).await;
+    let Opened { id, holders, .. } = open_export(&mut client).await;
+    let holder = holders[&0].1.strip_prefix('n').expect("a node's name").parse::<usize>()? - 1;
+    wait_cold(&cluster, holder, ENTRIES).await;
+    damage(&cluster, holder)?;
+    assert_entries(&mut local(&cluster, holder).await, "s", 1..=ENTRIES).await;
+    wait_repaired(&cluster, holder).await;
+    let reply = ask(&mut client, &format!("WEIR EXPORT READ {id} 0 {} 1", holders[&0].0)).await;
+    assert!(reply.contains("in order"), "the export is no longer open: {reply}");
     Ok(())
 }
 

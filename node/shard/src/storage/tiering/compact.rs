@@ -69,7 +69,9 @@ pub(super) async fn run(core: Weak<Core>) {
             Situation::Busy
         };
         let state = (changed, situation, spare_files);
-        if cold_bytes == 0 || surveyed == Some(state) {
+        // While the group starts, the state is empty only because its snapshot is still being loaded.
+        let has_damage = core.status.is_initialized() && usage.iter().any(|file| file.damaged);
+        if cold_bytes == 0 && !has_damage || surveyed == Some(state) {
             continue;
         }
         match round(&core, usage, situation).await {
@@ -85,7 +87,11 @@ async fn round(core: &Core, usage: Vec<FileUsage>, situation: Situation) -> Resu
     let survey = move || {
         let file_bytes = payloads.file_bytes();
         let affordable = payloads.log.spare_bytes().min(ROUND_FILES * file_bytes);
-        let chosen = choose(candidates(&machine, &usage), file_bytes, affordable, situation);
+        let in_use = candidates(&machine, &usage);
+        for file in usage.iter().filter(|file| file.damaged) {
+            payloads.files.set_vacated(file.number, in_use.iter().all(|used| used.number != file.number));
+        }
+        let chosen = choose(in_use, file_bytes, affordable, situation);
         let is_chosen = |extent: &Extent| file_of(extent).is_some_and(|file| chosen.contains(&file));
         // The file that is being appended to may be among them.
         let ready = !chosen.is_empty() && payloads.files.seal().is_ok();

@@ -105,8 +105,10 @@ impl BlockStats {
         BlockStats {
             files: usage.len() as u64,
             file_bytes: usage.iter().map(|file| file.bytes).sum(),
-            damaged_files: usage.iter().filter(|file| file.damaged && file.referenced_bytes > 0).count()
-                as u64,
+            damaged_files: usage
+                .iter()
+                .filter(|file| file.damaged && !file.vacated && file.referenced_bytes > 0)
+                .count() as u64,
             damaged_total: files.damaged_total(),
             written_bytes: files.written_bytes(),
             cache_hits: counters.hits.get(),
