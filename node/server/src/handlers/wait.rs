@@ -6,10 +6,13 @@ use crate::planted;
 use crate::routing::forward::{BLOCKED_HOLD_MAX, Forwarded};
 use crate::session::Written;
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
+use weir_cluster::map::ClusterMap;
 use weir_config::Durability;
 use weir_env::time::{Instant, sleep, sleep_until};
 use weir_shard::{Answer, ShardHandle};
@@ -27,6 +30,7 @@ pub(super) struct Wait<'a> {
     node: &'a Node,
     is_plain_port: bool,
     deadline: Option<Instant>,
+    map_at_start: Arc<ClusterMap>,
     /// The index of the last write to each shard. `None` if its outcome is unknown, so that nothing can be proven.
     shards: Vec<(ShardId, Option<u64>)>,
     /// The indexes that had to be looked up, for the session to keep.
@@ -55,7 +59,8 @@ impl<'a> Wait<'a> {
             (true, true) => plain_port::owners(node).into_iter().map(|id| (id, Some(0))).collect(),
             (true, false) => node.shards.led().iter().map(|shard| (shard.id(), Some(0))).collect(),
         };
-        Wait { node, is_plain_port, deadline, shards, resolved, given_up: watch::Sender::new(false) }
+        let (map_at_start, given_up) = (node.topology.map(), watch::Sender::new(false));
+        Wait { node, is_plain_port, deadline, map_at_start, shards, resolved, given_up }
     }
 
     /// WAIT.
@@ -77,7 +82,7 @@ impl<'a> Wait<'a> {
         };
         let counts: Vec<_> = self.shards.iter().map(|(id, index)| count(*id, *index)).collect();
         let least = join_all(counts).await.into_iter().min().unwrap_or(0);
-        (Reply::Int(least as i64), self.resolved)
+        (Reply::Int(self.still_held(least) as i64), self.resolved)
     }
 
     /// WAITAOF. Each shard's leader counts as the local node.
@@ -107,7 +112,17 @@ impl<'a> Wait<'a> {
         let counts = join_all(counts).await;
         let local = counts.iter().all(|(local, _)| *local);
         let others = counts.iter().map(|(_, others)| *others).min().unwrap_or(0);
+        let others = self.still_held(others);
         (Reply::Array(vec![Reply::Int(local.into()), Reply::Int(others as i64)]), self.resolved)
+    }
+
+    /// Lowers a count that was proven earlier in the wait, if a shard has fewer replicas by now.
+    fn still_held(&self, proven: usize) -> usize {
+        let (before, now) = (&self.map_at_start, self.node.topology.map());
+        if Arc::ptr_eq(before, &now) {
+            return proven;
+        }
+        self.shards.iter().filter_map(|(id, _)| followers_left(*id, before, &now)).fold(proven, usize::min)
     }
 
     fn led(&self, id: ShardId) -> Option<ShardHandle> {
@@ -258,5 +273,47 @@ impl<'a> Wait<'a> {
             Some(deadline) => sleep_until(deadline).await,
             None => std::future::pending().await,
         }
+    }
+}
+
+/// How many followers a shard has, if it has shrunk between the two maps.
+///
+/// No other shard sets a bound: the map may not yet list a replica that was added, and a removed shard has handed its keys
+/// to others.
+fn followers_left(id: ShardId, before: &ClusterMap, now: &ClusterMap) -> Option<usize> {
+    let holders = |map: &ClusterMap| {
+        let mut holders = BTreeSet::from_iter(map.voters(id.group()));
+        holders.extend(map.moving(id.group()).into_iter().flat_map(|moving| &moving.holders));
+        holders.len()
+    };
+    let left = holders(now);
+    left.checked_sub(1).filter(|_| left < holders(before))
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_cluster::map::initial_shards;
+    use weir_cluster::map::membership::Move;
+
+    use super::*;
+
+    fn map(replicas: u32) -> ClusterMap {
+        let shards = initial_shards(&[1, 2, 3, 4, 5], replicas, vec![String::new()]);
+        ClusterMap { shards, ..ClusterMap::default() }
+    }
+
+    #[test]
+    fn only_a_shard_that_has_shrunk_bounds_the_count() {
+        let id = map(1).shards[0].id;
+        assert_eq!(followers_left(id, &map(3), &map(1)), Some(0));
+        assert_eq!(followers_left(id, &map(5), &map(3)), Some(2));
+        assert_eq!(followers_left(id, &map(1), &map(1)), None);
+        assert_eq!(followers_left(id, &map(1), &map(3)), None);
+        assert_eq!(followers_left(id, &map(3), &ClusterMap::default()), None);
+
+        let mut growing = map(1);
+        let moving = Move { goal: vec![1, 2, 3], holders: [1, 2, 3].into(), version: 1 };
+        growing.membership.moves.insert(id.group().0, moving);
+        assert_eq!(followers_left(id, &growing, &map(1)), Some(0), "the move was cancelled");
     }
 }
