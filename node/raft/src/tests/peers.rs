@@ -4,6 +4,8 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
 
 use super::cluster::{CLUSTER, Cluster, GROUP, PATIENCE};
+use crate::protocol::types::{Vote, VoteRequest};
+use crate::protocol::wire::mirror;
 use crate::transport::grpc::method;
 use crate::{Error, PeerIdentity, Peers};
 
@@ -124,6 +126,24 @@ async fn a_silent_entry_connection_is_replaced_with_megabytes_in_flight() {
     cluster.net.silence_next_large(leader.id);
     leader.propose(vec![7; 8 << 20]).await.unwrap();
     cluster.wait_items(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_vote_gets_past_a_silent_connection_which_is_then_replaced() {
+    // Only the caller's connections go silent, because it has its own place in the network.
+    const PLACE: u64 = 9;
+    let cluster = Cluster::start().await;
+    let identity = PeerIdentity { cluster_id: CLUSTER.to_owned(), node_hex: format!("{:040x}", 2) };
+    let peers = Peers::new(cluster.env(PLACE), 2, identity);
+    peers.set_addr(1, cluster.addr(1));
+    for _ in 0..70 {
+        peers.call(1, 7, vec![7; 16 << 10].into(), PATIENCE).await.unwrap();
+    }
+    cluster.net.silence_next_large(PLACE);
+
+    let request = mirror::encode(&VoteRequest::new(Vote::new(0, 2), None));
+    peers.group_call(1, GROUP, method::VOTE, request, PATIENCE).await.unwrap();
+    peers.call(1, 7, Bytes::new(), PATIENCE).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -93,7 +93,8 @@ impl Dialer {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .connect_with_connector_lazy(connector);
         let (trips, shared) = Default::default();
-        Arc::new(Connection { channel, callee, shared, line, dialer: self.clone(), last_read, trips })
+        let (made, dialer) = (Instant::now(), self.clone());
+        Arc::new(Connection { channel, callee, shared, line, made, dialer, last_read, trips })
     }
 
     /// The handshake runs under the watchdog and is not measured as part of the dial: it waits for the peer's process,
@@ -212,6 +213,7 @@ pub(crate) struct Connection {
     pub(crate) callee: Callee,
     pub(crate) shared: Arc<SharedCalls>,
     pub(super) line: Line,
+    pub(super) made: Instant,
     dialer: Dialer,
     last_read: Arc<Mutex<Instant>>,
     trips: Mutex<Trips>,

@@ -2,13 +2,14 @@
 //!
 //! A call starts in [`peers`], which picks a [`connection`]; small calls may share a stream ([`shared_calls`]).
 //! [`access`] authenticates a connection, [`watchdog`] closes a dead one, [`progress`] keeps a slow one open, and
-//! [`latency`] has the measurements that extend timeouts. [`vitals`] has those that reveal a sick node. [`grpc`] and
-//! [`handler`] are shared with the receiving side, [`crate::server`].
+//! [`latency`] has the measurements that extend timeouts. [`vitals`] has those that reveal a sick node. [`hedge`]
+//! repeats a late vote. [`grpc`] and [`handler`] are shared with the receiving side, [`crate::server`].
 
 pub(crate) mod access;
 mod connection;
 pub(crate) mod grpc;
 pub(crate) mod handler;
+mod hedge;
 pub(crate) mod latency;
 mod line;
 pub(crate) mod peers;

@@ -8,14 +8,14 @@
 //! connection is opened by the first call that needs it. If it breaks, the next call opens a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use openraft::errors::{NetworkError, Unreachable};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
@@ -26,12 +26,13 @@ use weir_env::{BoxFuture, Env};
 use weir_store::GroupId;
 
 use crate::protocol::types::RpcError;
-use crate::transport::access::Access;
+use crate::transport::access::{Access, Callee};
 use crate::transport::connection::{Connection, DialError, Dialer};
 use crate::transport::grpc::{
     HEADER_CLUSTER, HEADER_FROM, HEADER_FROM_HEX, HEADER_GROUP, HEADER_KIND, HEADER_TO, MESSAGE_BYTES_MAX,
     NO_GROUP, RawCodec, method,
 };
+use crate::transport::hedge::{SPARE_AGE_MAX, hedged};
 use crate::transport::latency::{Local, Path, excess};
 use crate::transport::line::Line;
 use crate::transport::rollback_suspects::RollbackSuspects;
@@ -80,6 +81,28 @@ struct Peer {
     dialer: Dialer,
     /// One connection per kind of traffic, indexed by [`Line`].
     connections: RwLock<[Option<Arc<Connection>>; 4]>,
+    /// The connection for repeated votes. It closes when the last of them has ended.
+    spare: Mutex<Weak<Connection>>,
+}
+
+impl Peer {
+    fn spare(&self, callee: Callee) -> Arc<Connection> {
+        let mut spare = self.spare.lock();
+        // It is not an urgent connection, whose closing would be taken for the peer's exit.
+        let dial = || self.dialer.lazy(self.addr.read().clone(), Line::Work, callee);
+        let is_usable = |open: &Arc<Connection>| open.callee == callee && open.made.elapsed() < SPARE_AGE_MAX;
+        let connection = spare.upgrade().filter(is_usable).unwrap_or_else(dial);
+        *spare = Arc::downgrade(&connection);
+        connection
+    }
+
+    /// Drops the connections that a new leader needs, if they were made before `time`. Calls in flight keep them.
+    fn redial_older_than(&self, time: Instant) {
+        let mut connections = self.connections.write();
+        for line in [Line::Urgent, Line::Bulk] {
+            connections[line as usize].take_if(|connection| connection.made < time);
+        }
+    }
 }
 
 impl Peers {
@@ -442,7 +465,29 @@ impl Peers {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async move {
-            let (connection, bytes) = (self.connection(to, line_for(method))?, payload.len());
+            let usual = self.connection(to, line_for(method))?;
+            let call =
+                |connection| self.group_call_on(connection, to, group, method, payload.clone(), timeout);
+            if !matches!(method, method::VOTE | method::PRE_VOTE) {
+                return call(usual).await;
+            }
+            let peer = self.peer(to);
+            let spare = || peer.spare(self.0.access.callee(Some(to)));
+            hedged(usual, spare, call, |time| peer.redial_older_than(time)).await
+        })
+    }
+
+    fn group_call_on(
+        &self,
+        connection: Arc<Connection>,
+        to: NodeId,
+        group: GroupId,
+        method: &'static str,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let bytes = payload.len();
             let mut request = Request::new(payload);
             self.add_identity_headers(&mut request, Some(to));
             put_number(&mut request, HEADER_GROUP, u64::from(group.0));
@@ -499,6 +544,7 @@ impl Peers {
                 hex: RwLock::default(),
                 dialer: self.dialer(node.to_string()),
                 connections: RwLock::default(),
+                spare: Mutex::default(),
             })
         };
         self.0.peers.write().entry(node).or_insert_with(fresh).clone()
