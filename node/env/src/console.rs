@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// New lines are dropped while this many bytes are queued.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -45,6 +45,7 @@ struct Queue {
     lines: VecDeque<Vec<u8>>,
     /// Includes the lines that are being written.
     bytes: usize,
+    is_closed: bool,
 }
 
 impl Console {
@@ -60,7 +61,12 @@ impl Console {
 
     /// Queues a line even if ordinary lines have filled the queue. For fatal errors and other rare messages.
     pub fn write_urgent(&self, line: &str) {
-        self.push(format!("{line}\n").as_bytes(), QUEUE_BYTES_MAX + URGENT_BYTES_MAX);
+        drop(self.push(format!("{line}\n").as_bytes(), QUEUE_BYTES_MAX + URGENT_BYTES_MAX));
+    }
+
+    /// Queues a line of any size, and discards all later ones. For a result that a script reads from the end.
+    pub fn write_last(&self, line: &str) {
+        self.push(format!("{line}\n").as_bytes(), usize::MAX).is_closed = true;
     }
 
     /// Waits until the queue is empty, for at most `limit`. Call it before the process exits.
@@ -68,21 +74,23 @@ impl Console {
         self.0.drained.wait_while_for(&mut self.0.queue.lock(), |queue| queue.bytes > 0, limit);
     }
 
-    fn push(&self, line: &[u8], bytes_max: usize) {
+    /// Returns the queue, which is still locked.
+    fn push(&self, line: &[u8], bytes_max: usize) -> MutexGuard<'_, Queue> {
         let mut queue = self.0.queue.lock();
         if queue.bytes + line.len() > bytes_max {
             DROPPED.fetch_add(1, Relaxed);
-            return;
+        } else if !queue.is_closed {
+            queue.bytes += line.len();
+            queue.lines.push_back(line.to_vec());
+            self.0.filled.notify_one();
         }
-        queue.bytes += line.len();
-        queue.lines.push_back(line.to_vec());
-        self.0.filled.notify_one();
+        queue
     }
 }
 
 impl Write for &Console {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line, QUEUE_BYTES_MAX);
+        drop(self.push(line, QUEUE_BYTES_MAX));
         Ok(line.len())
     }
 
@@ -100,7 +108,7 @@ impl Shared {
                 self.filled.wait(&mut queue);
                 continue;
             };
-            if parking_lot::MutexGuard::unlocked(&mut queue, || write_line(&mut out, &line)).is_err() {
+            if MutexGuard::unlocked(&mut queue, || write_line(&mut out, &line)).is_err() {
                 DROPPED.fetch_add(1, Relaxed);
             }
             queue.bytes -= line.len();
@@ -141,5 +149,19 @@ mod tests {
         let written: Vec<_> = lines.take_while(|read| read != "fatal").collect();
         assert!(written.len() < 4096 && written.iter().all(|read| *read == line));
         assert_eq!(written.len() as u64 + dropped_lines(), 4096);
+    }
+
+    #[test]
+    fn nothing_follows_the_last_line() {
+        let (reader, mut writer) = io::pipe().unwrap();
+        let console = Console::start("test", writer.try_clone().unwrap());
+        console.write_urgent("before");
+        console.write_last("last");
+        console.write_urgent("urgent");
+        (&console).write_all(b"log\n").unwrap();
+        console.drain(Duration::from_secs(60));
+        writer.write_all(b"end\n").unwrap();
+        let lines = BufReader::new(reader).lines().map(Result::unwrap);
+        assert_eq!(lines.take_while(|read| read != "end").collect::<Vec<_>>(), ["before", "last"]);
     }
 }

@@ -42,6 +42,19 @@ async fn faults_are_refused_where_they_cannot_work() -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_report_is_the_last_line_whatever_the_nodes_and_the_command_print() -> Result<()> {
+    for (log, earlier) in [("info", "stopping"), ("off", "unfinished")] {
+        let flags = format!("--faults --seed 1 --json --log {log}");
+        let (code, _, messages) = dev(&flags, "printf unfinished >&2; exit 7").await?;
+        assert_eq!(code, Some(7), "{messages}");
+        let (before, last) = messages.trim_end().rsplit_once('\n').unwrap_or_default();
+        assert_has(before, earlier);
+        assert_eq!(serde_json::from_str::<Value>(last)?["seed"], 1);
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_rust_client_adds_each_job_once_through_lost_replies_and_the_failure_of_a_node() -> Result<()> {
     let script = r#"for n in $(seq 25); do echo "{\"n\": $n}" | "$0" publish jobs --create --jsonl >&2; done
                     "$0" streams jobs --json"#;

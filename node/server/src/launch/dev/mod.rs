@@ -18,6 +18,7 @@ use weir_config::Config;
 use weir_config::address::{authority, local_host};
 use weir_config::descriptors::{Budget, warn_if_short};
 use weir_env::Env;
+use weir_env::console::STDERR;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::{RunningNode, start_node};
 
@@ -116,11 +117,11 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<ExitCod
         let mut signals = Signals::new()?;
         tokio::select! {
             free = check_ports(&configs) => free?,
-            () = signals.wait(&[]) => return Ok(session.interrupted()),
+            () = signals.wait(&[]) => return Ok((session.interrupted(), None)),
         }
         match faults {
             Some(options) => faults::run(options, configs, hooks, &session, &mut signals).await,
-            None => run_without_faults(configs, hooks, &session, &mut signals).await,
+            None => Ok((run_without_faults(configs, hooks, &session, &mut signals).await?, None)),
         }
     });
     if let Some(temporary) = temporary {
@@ -129,7 +130,13 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<ExitCod
             report(&format!("{} could not be removed: {e}", path.display()));
         }
     }
-    ran
+    let (code, fault_report) = ran?;
+    if let Some(text) = fault_report {
+        // Scripts read the report from the last line. A node may log until the process exits, and the command may have
+        // left its last line unfinished.
+        STDERR.write_last(&format!("\n{text}"));
+    }
+    Ok(code)
 }
 
 /// Lowers `maxclients` to each node's share of the open files, so that the nodes do not each warn of it. There is one

@@ -40,7 +40,6 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_config::Config;
 use weir_env::Env;
-use weir_env::console::STDERR;
 use weir_env::hooks::Hooks;
 
 /// A seed that was not given is below this, so that it is easy to type.
@@ -81,18 +80,19 @@ pub(super) fn check(config: &Config, nodes: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the exit code and, if the cluster has started, the text of the report.
 pub(super) async fn run(
     options: Options,
     configs: Vec<Config>,
     hooks: &Hooks,
     session: &Session,
     signals: &mut Signals,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<(ExitCode, Option<String>)> {
     let (ports, accepted) = Ports::new();
     let (cluster, mut ends) = Cluster::new(configs, hooks.clone(), ports);
     tokio::select! {
         started = cluster.start() => started?,
-        () = signals.wait(&[]) => return Ok(session.interrupted()),
+        () = signals.wait(&[]) => return Ok((session.interrupted(), None)),
     }
     let ledger = Ledger::new(!session.has_command() && !options.json);
     let injector = Arc::new(Injector::new(cluster.clone(), Schedule::new(options.seed), ledger));
@@ -109,18 +109,19 @@ pub(super) async fn run(
         }
     };
     cluster.heal().await;
+    let mut text = None;
     if result.is_ok() {
         let jobs = jobs::survey(&cluster, None).await;
         injector.ledger.lock().jobs.add(jobs);
         let report = report::Report::new(options.seed, &injector.ledger.lock());
-        STDERR.write_urgent(&if options.json {
+        text = Some(if options.json {
             serde_json::to_string(&report)?
         } else {
             report.to_string().trim_end().to_owned()
         });
     }
     cluster.stop().await?;
-    result
+    Ok((result?, text))
 }
 
 async fn relay_connections(mut accepted: mpsc::Receiver<Accepted>, injector: &Arc<Injector>) {
