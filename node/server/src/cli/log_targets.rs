@@ -1,11 +1,19 @@
 //! Builds the log filter. Released module names still select the code that has since moved.
 
-use tracing_subscriber::filter::{ParseError, Targets};
+use tracing::Level;
+use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 
 /// These libraries log every message, and Weir reports what matters itself. Naming one in `--log` overrides this.
-/// `raft_inner` logs an error for each message that reaches a stopped group, such as that of a removed shard.
-const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,\
-    h2=warn,hyper=warn,hyper_util=warn,object_store=warn,tower=warn,tonic=warn";
+const QUIET: &str =
+    "openraft=error,h2=warn,hyper=warn,hyper_util=warn,object_store=warn,tower=warn,tonic=warn";
+/// These modules log an error for each message that reaches a stopped group, which is normal during a shutdown and after
+/// the removal of a shard. They are off unless `--log` names them or debugs openraft. A failed group's core logs the cause.
+const STOPPED_GROUP: [&str; 4] = [
+    "openraft::raft::raft_inner",
+    "openraft::raft::stream_append",
+    "openraft::core::heartbeat::worker",
+    "openraft::core::sm::handle",
+];
 
 /// A module's former path below `weir_server`, and its current path.
 const MOVED: [(&str, &str); 20] = [
@@ -55,6 +63,11 @@ pub(super) fn filter(setting: &str) -> Result<Targets, ParseError> {
     // A later directive replaces an earlier one, so the most specific comes last.
     directives.sort_by_key(|(target, _)| target.len());
     let mut filter = given.clone();
+    for module in STOPPED_GROUP {
+        if !setting.contains(module) && !given.would_enable(module, &Level::DEBUG) {
+            filter = filter.with_target(module, LevelFilter::OFF);
+        }
+    }
     for (old, new) in MOVED {
         let old = format!("weir_server::{old}");
         // A directive that uses the current name takes precedence.
@@ -109,9 +122,17 @@ mod tests {
             ("weir_raft=debug,weir_raft::latency=off", "weir_raft::transport::latency", false),
             ("weir_raft=debug,weir_raft::transport=off", "weir_raft::transport::latency", false),
             ("debug", "h2::codec", false),
+            ("info,openraft=debug", "openraft::core::heartbeat::worker", true),
         ] {
             let filter = super::filter(setting).unwrap();
             assert_eq!(filter.would_enable(target, &tracing::Level::DEBUG), enabled, "{setting}: {target}");
         }
+    }
+
+    #[test]
+    fn a_stopped_group_logs_no_error_but_a_failed_one_does() {
+        let logs = |target| super::filter("info").unwrap().would_enable(target, &tracing::Level::ERROR);
+        assert!(!logs("openraft::raft::stream_append") && !logs("openraft::core::heartbeat::worker"));
+        assert!(logs("openraft::core::raft_core") && logs("openraft::core::sm::worker"));
     }
 }
