@@ -16,10 +16,11 @@ use weir_env::{BoxFuture, mark};
 use crate::Error;
 use crate::transport::connection::Connection;
 
-/// The request is repeated after this long, plus the slack for a slow disk. Each further pause is twice as long.
+/// The request is repeated after this long, plus slack. Each further pause is twice as long.
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
-/// The elections of all groups share a spare connection until it is this old. An older one may be dead too.
-pub(super) const SPARE_AGE_MAX: Duration = Duration::from_millis(250);
+/// The elections of all groups share a spare connection until it is this old. No request is then repeated twice on the
+/// same one, which may be dead too.
+pub(super) const SPARE_AGE_MAX: Duration = REPEAT_AFTER;
 /// If both requests waited for the same sync, the reply to the first arrives within this time of the other.
 const TIE: Duration = Duration::from_millis(20);
 
@@ -30,12 +31,14 @@ type Repeat<'a> = BoxFuture<'a, (Instant, Result<Bytes, Error>)>;
 /// through, calls `overtaken` with the time at which that was made.
 pub(super) async fn hedged<'a>(
     usual: Arc<Connection>,
+    waits_for_disk: bool,
     spare: impl Fn() -> Arc<Connection>,
     call: impl Fn(Arc<Connection>) -> BoxFuture<'a, Result<Bytes, Error>>,
     overtaken: impl FnOnce(Instant),
 ) -> Result<Bytes, Error> {
     let (mut first, mut repeats) = (call(usual.clone()), FuturesUnordered::<Repeat<'a>>::new());
-    let mut pause = REPEAT_AFTER + usual.path().local.disk() * 2;
+    let slack = if waits_for_disk { usual.path().local.disk() * 2 } else { Duration::ZERO };
+    let mut pause = REPEAT_AFTER + slack;
     let mut due = Instant::now() + pause;
     let error = loop {
         tokio::select! {

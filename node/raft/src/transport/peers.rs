@@ -473,7 +473,7 @@ impl Peers {
             }
             let peer = self.peer(to);
             let spare = || peer.spare(self.0.access.callee(Some(to)));
-            hedged(usual, spare, call, |time| peer.redial_older_than(time)).await
+            hedged(usual, method == method::VOTE, spare, call, |time| peer.redial_older_than(time)).await
         })
     }
 
