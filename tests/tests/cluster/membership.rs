@@ -5,8 +5,9 @@ pub(crate) mod writer;
 
 use anyhow::Result;
 use serde_json::Value;
+use weir_harness::connection::words;
 use weir_harness::process::{Cluster, name};
-use weir_harness::testing::{ask, connect, metric, prepare, start};
+use weir_harness::testing::{PLAIN, ask, connect, metric, plain, prepare, receive, start};
 use writer::Writer;
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -76,6 +77,28 @@ async fn five_nodes_shrink_to_three_with_a_majority_of_two() -> Result<()> {
 
     cluster.kill(2).await?;
     writer.assert_nothing_lost().await;
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "long: run by `just test-long`"]
+async fn wait_does_not_count_replicas_that_were_removed_while_it_waited() -> Result<()> {
+    let cluster = start(3, &format!("--shards 1 {PLAIN}")).await;
+    cluster.wait_healthy(0).await?;
+    let mut waiting = Vec::new();
+    for node in 0..3 {
+        for (command, reply) in [("WAIT 3 25000", "0"), ("WAITAOF 1 3 25000", "[1, 0]")] {
+            let mut connection = plain(&cluster, node).await;
+            assert_eq!(ask(&mut connection, "SET key value").await, "OK");
+            assert_eq!(ask(&mut connection, "WAIT 2 0").await, "2");
+            connection.send(&words(command)).await?;
+            waiting.push((connection, command, reply));
+        }
+    }
+    change(&cluster, 0, "rebalance --replicas 1").await?;
+    for (mut connection, command, reply) in waiting {
+        assert_eq!(receive(&mut connection).await, reply, "{command}");
+    }
     Ok(())
 }
 
