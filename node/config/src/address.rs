@@ -135,13 +135,22 @@ impl Config {
             Ok(ip) => !covers(bound, ip),
             Err(_) => !matches!(&*self.advertise, "" | "localhost") && ips.iter().all(IpAddr::is_loopback),
         };
-        if unreachable {
-            self.warnings.push(format!(
-                "clients are sent to {}, but this node listens only on {}; set bind unless that \
-                 address is forwarded to this node",
-                self.advertise, self.bind
-            ));
+        if !unreachable {
+            return;
         }
+        let Config { advertise, bind, .. } = &*self;
+        self.warnings.push(if self.advertise_is_set {
+            format!(
+                "clients are sent to {advertise}, but this node listens only on {bind}; set bind unless that \
+                 address is forwarded to this node"
+            )
+        } else {
+            // Only the data directory shows whether the node has moved, in which case it announces its new address.
+            format!(
+                "cluster: this node is listed at {advertise}, but listens only on {bind}; set bind unless that \
+                 address is forwarded to this node, or update the entry if the node has moved"
+            )
+        });
     }
 }
 
@@ -193,4 +202,27 @@ fn covers(entries: &[BindAddress], ip: IpAddr) -> bool {
 /// Whether a listener on `bound` accepts connections to `ip`.
 pub fn accepts(bound: IpAddr, ip: IpAddr) -> bool {
     bound == ip || bound.is_unspecified() && (bound.is_ipv6() || ip.is_ipv4())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Config, Sources};
+
+    #[test]
+    fn the_warning_about_an_unbound_address_names_where_clients_go_only_if_that_is_known() {
+        for (advertise, expected) in [
+            ("", "cluster: this node is listed at 10.0.0.1, but listens only on 10.0.0.2;"),
+            ("10.0.0.3", "clients are sent to 10.0.0.3, but this node listens only on 10.0.0.2;"),
+        ] {
+            let flags = [
+                ("name", "n"),
+                ("cluster", "n=10.0.0.1:7001"),
+                ("bind", "10.0.0.2"),
+                ("advertise", advertise),
+            ];
+            let flags = flags.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            let warnings = Config::load(&Sources { flags, ..Sources::default() }).unwrap().warnings;
+            assert!(matches!(&warnings[..], [only] if only.starts_with(expected)), "{warnings:?}");
+        }
+    }
 }
