@@ -34,10 +34,18 @@ const ROUNDS_MAX: u32 = 16;
 const THROTTLE_MIN: Duration = Duration::from_millis(20);
 const THROTTLE_MAX: Duration = Duration::from_millis(320);
 const THROTTLE_OPEN: Duration = Duration::from_millis(2);
-/// How long new commands wait for those in flight. The last round waits longer, and goes ahead regardless.
-const DRAIN: Duration = Duration::from_millis(50);
-const DRAIN_LAST: Duration = Duration::from_secs(1);
+/// How long new commands wait for those in flight. The wait doubles whenever it was too short.
+const DRAIN_MIN: Duration = Duration::from_millis(50);
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// After each wait that was too short, the slots are served for this long.
+const DRAIN_OPEN: Duration = Duration::from_millis(50);
+/// This many waits together outlast a script that runs into the default time limit.
+const DRAIN_FAILURES_MAX: u32 = 9;
+/// After the last wait, the handover goes ahead regardless. That can reorder a pipeline, so the wait is long.
+const DRAIN_LAST: Duration = Duration::from_secs(7);
 const DRAIN_POLL: Duration = Duration::from_millis(1);
+/// The longest pause before a handover, except for the last wait for commands in flight.
+pub const PAUSE_MAX: Duration = THROTTLE_MAX.saturating_add(DRAIN_MAX);
 /// A step is resent for this long while the destination has no leader, before the attempt fails.
 const RESEND_MAX: Duration = Duration::from_secs(30);
 /// Memory can be short for a moment, until idle streams are sealed or a follower has reported a deletion.
@@ -158,6 +166,7 @@ impl Run<'_> {
         });
         self.send(&mut staged, keys, Pace::Background(self.migration.rate)).await?;
         self.report(|progress| progress.phase = Phase::CatchingUp);
+        wait_until(DRAIN_LAST, || !self.gate.has_earlier_scripts()).await;
         self.catch_up(&mut staged).await?;
         self.report(|progress| progress.phase = Phase::HandingOver);
         self.hand_over(staged).await
@@ -165,29 +174,30 @@ impl Run<'_> {
 
     /// Sends changes until few are left. Returns with the slots paused.
     async fn catch_up(&mut self, staged: &mut Staged) -> Result<(), Error> {
-        let (mut before, mut throttle) = (usize::MAX, Duration::ZERO);
+        let (mut before, mut throttle, mut failed_drains) = (usize::MAX, Duration::ZERO, 0);
         for round in 1..=ROUNDS_MAX {
             let weight = tokio::select! {
                 biased;
                 weight = self.send(staged, self.served(), Pace::Full) => weight?,
                 never = self.throttle(throttle) => match never {},
             };
-            let last = round == ROUNDS_MAX;
-            if weight <= shrunk(CHUNK_WEIGHT) || last {
+            if weight <= shrunk(CHUNK_WEIGHT) || round == ROUNDS_MAX {
                 self.pause();
-                let drained = async {
-                    while !self.gate.is_drained() {
-                        sleep(DRAIN_POLL).await;
-                    }
-                };
-                let patience = if last { DRAIN_LAST } else { DRAIN * round };
-                if timeout_at!(Instant::now() + patience, drained).await.is_ok() || last {
+                let last = round == ROUNDS_MAX || failed_drains == DRAIN_FAILURES_MAX;
+                let patience =
+                    if last { DRAIN_LAST } else { DRAIN_MAX.min(DRAIN_MIN * (1 << failed_drains)) };
+                if wait_until(patience, || self.gate.is_drained()).await || last {
                     break;
                 }
-            } else if weight > before / 4 * 3 {
-                throttle = (throttle * 2).clamp(THROTTLE_MIN, THROTTLE_MAX);
+                failed_drains += 1;
+                self.resume();
+                sleep(DRAIN_OPEN).await;
+            } else {
+                if weight > before / 4 * 3 {
+                    throttle = (throttle * 2).clamp(THROTTLE_MIN, THROTTLE_MAX);
+                }
+                self.resume();
             }
-            self.resume();
             before = weight;
         }
         Ok(())
@@ -358,6 +368,16 @@ impl Run<'_> {
     fn pin(&self, keys: Slice) -> Pinned {
         Pinned(keys, self.source.clone())
     }
+}
+
+/// Returns whether `is_done` held within `limit`.
+async fn wait_until(limit: Duration, is_done: impl Fn() -> bool) -> bool {
+    let done = async {
+        while !is_done() {
+            sleep(DRAIN_POLL).await;
+        }
+    };
+    timeout_at!(Instant::now() + limit, done).await.is_ok()
 }
 
 #[cfg(test)]

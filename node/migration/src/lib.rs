@@ -21,6 +21,7 @@ pub mod load;
 mod planted;
 mod progress;
 
+pub use attempt::PAUSE_MAX;
 pub use driver::Migrations;
 pub use link::Link;
 pub use progress::{Phase, Progress};

@@ -3,6 +3,9 @@
 //! A command is *held*, without being proposed, while a migration hands its slot over or its shard has no live leader. A
 //! leader that has lost its quorum does not count as live. The command is held for up to two elections, which is four times
 //! the longest election timeout. `held-commands-max` and `held-bytes-max` limit how much is held.
+//!
+//! A migration also pauses its slots before the handover, repeatedly. A held command gets extra time for such a pause,
+//! and runs when it ends, even if the next has begun.
 
 use super::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use crate::telemetry::metrics::Metrics;
@@ -18,6 +21,7 @@ use weir_membership::departure::is_removal_due;
 use weir_raft::Peers;
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::Slot;
+use weir_stream::transfer::SlotSet;
 
 /// What a command wants to do with a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +80,7 @@ impl Router {
     }
 
     /// Returns the local replica that serves `slot`. If no node is known to serve it, waits for one up to the deadline `until`,
-    /// which is [`Self::hold_max`] after the command arrived. Meanwhile `bytes` count against `held-bytes-max`.
+    /// which is [`Self::hold_max`] after the command arrived, or longer for a migration. Meanwhile `bytes` count against `held-bytes-max`.
     ///
     /// # Errors
     /// The redirect to reply with. The command had no effect.
@@ -104,6 +108,11 @@ impl Router {
 
     /// Like [`Self::route`], but returns `None` instead of waiting.
     pub(crate) fn route_now(&self, slot: Slot, access: Access) -> Option<Result<ShardHandle, Redirect>> {
+        let is_paused = |local: &ShardHandle| local.is_paused(|slots| slots.contains(slot));
+        self.route_ignoring_pause(slot, access).filter(|route| !route.as_ref().is_ok_and(is_paused))
+    }
+
+    fn route_ignoring_pause(&self, slot: Slot, access: Access) -> Option<Result<ShardHandle, Redirect>> {
         let view = self.topology.view();
         let Some(shard) = view.shard_of(slot) else {
             // Commands wait until the node has a cluster map. Once it has one, a slot without an owner is an error.
@@ -112,7 +121,7 @@ impl Router {
         if let Some(local) = self.shards.get(shard.id)
             && (local.serving() || access == Access::FollowerRead && shard.replicas.contains(&view.me))
         {
-            return (!local.is_paused(|slots| slots.contains(slot))).then_some(Ok(local));
+            return Some(Ok(local));
         }
         // A migration has moved the slot here, but the map does not show it yet. The old owner would redirect the client back.
         let arrived = view.map.migration().and_then(|migration| self.shards.get(migration.to));
@@ -159,20 +168,45 @@ impl Router {
             self.metrics.cluster_down.inc();
             return Err(TOO_MANY_HELD);
         };
+        let touches = |slots: &SlotSet| slots.contains(slot);
         let mut changed = self.topology.changed();
+        // `until` may have passed while earlier commands of the pipeline ran.
+        let handover_deadline = until.max(Instant::now() + self.hold_max());
+        let (mut deadline, mut pause_has_ended) = (until, false);
         loop {
             changed.borrow_and_update();
-            if let Some(route) = self.route_now(slot, access) {
-                return route;
+            let paused = match self.route_ignoring_pause(slot, access) {
+                // The next pause may have begun before this task was scheduled.
+                Some(Ok(local)) if !pause_has_ended && local.is_paused(touches) => Some(local),
+                Some(route) => return route,
+                None => None,
+            };
+            if let Some(local) = &paused {
+                let is_frozen = !local.machine(|machine| machine.owns(slot));
+                let extra = if is_frozen { Duration::ZERO } else { weir_migration::PAUSE_MAX };
+                deadline = deadline.max(handover_deadline + extra);
             }
+            let pause_end = async {
+                match &paused {
+                    Some(local) => local.unpaused(touches).await,
+                    None => std::future::pending().await,
+                }
+            };
             let now = Instant::now();
-            if now >= until
-                || matches!(timeout_at!(until.min(now + RECHECK), changed.changed()).await, Ok(Err(_)))
-            {
-                self.metrics.cluster_down.inc();
-                return Err(NO_LEADER);
+            if now >= deadline {
+                break;
             }
+            pause_has_ended = tokio::select! {
+                biased;
+                () = pause_end => true,
+                change = timeout_at!(deadline.min(now + RECHECK), changed.changed()) => match change {
+                    Ok(Err(_)) => break,
+                    _ => false,
+                },
+            };
         }
+        self.metrics.cluster_down.inc();
+        Err(NO_LEADER)
     }
 }
 

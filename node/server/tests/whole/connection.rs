@@ -52,7 +52,7 @@ impl Server {
         Server { node, port, _dir: dir }
     }
 
-    fn node(&self) -> &Arc<Node> {
+    pub(crate) fn node(&self) -> &Arc<Node> {
         self.node.node()
     }
 

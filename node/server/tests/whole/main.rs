@@ -14,6 +14,7 @@ mod memory;
 mod metadata_in_multi;
 mod observe;
 mod patterns;
+mod paused_slots;
 mod pops;
 mod pubsub;
 mod recipes;

@@ -1,9 +1,8 @@
 //! The interface of a replica's gate to the migration driver and the router.
 
 use crate::handle::ShardHandle;
-use crate::request::gate::{Gate, Pass, State};
+use crate::request::gate::Gate;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use weir_stream::transfer::SlotSet;
 
 /// Controls the gate of a replica, and removes it when dropped. It starts open.
@@ -30,6 +29,12 @@ impl GateControl {
         self.gate().with(|state| Some(Arc::strong_count(&state.passes))) == Some(1)
     }
 
+    /// Whether a script from before the gate was installed, or a command behind one, is still in flight on any slot.
+    /// [`Self::is_drained`] does not count those.
+    pub fn has_earlier_scripts(&self) -> bool {
+        self.gate().has_earlier_passes()
+    }
+
     fn gate(&self) -> &Gate {
         &self.0.0.core.gate
     }
@@ -38,17 +43,14 @@ impl GateControl {
 impl Drop for GateControl {
     fn drop(&mut self) {
         self.open();
-        self.gate().installed.store(false, Ordering::Release);
-        *self.gate().state.lock() = None;
+        self.gate().remove();
     }
 }
 
 impl ShardHandle {
     /// Installs an open gate for `slots`. A replica has at most one gate at a time.
     pub fn gate(&self, slots: SlotSet) -> GateControl {
-        let gate = &self.0.core.gate;
-        *gate.state.lock() = Some(State { slots, closed: false, passes: Pass::default() });
-        gate.installed.store(true, Ordering::Release);
+        self.0.core.gate.install(slots);
         GateControl(self.clone())
     }
 

@@ -337,7 +337,7 @@ impl ShardHandle {
         (tag, presence): (Option<Tag>, Option<Arc<Presence>>),
     ) -> Pending {
         let (sender, receiver) = oneshot::channel();
-        let pass = self.0.core.gate.pass(|slots| reach.meets_any(slots));
+        let pass = Some(self.0.core.gate.task_pass(|slots| reach.meets_any(slots)));
         let mut sender =
             AnswerSender::new(sender, backlog.clone()).with_pass(pass).with_session(self.1.clone());
         sender.presence = presence;
