@@ -14,10 +14,13 @@ use weir_server::node::Node;
 use weir_shard::ShardHandle;
 use weir_store::GroupId;
 
-pub(crate) use super::steps::{Event, Step};
 use super::{
     Cluster, groups_of,
     transfers::{self, Transfers},
+};
+pub(crate) use super::{
+    steps::{Event, Step},
+    transfers::Paused,
 };
 use crate::invariants::{
     Breach, Evidence, no_false_alarms,
@@ -48,6 +51,8 @@ pub(crate) struct Observer {
     pub(crate) map: Arc<ClusterMap>,
     /// The steps since the caller last took them.
     pub(crate) events: Vec<Event>,
+    /// What migrations have paused in this tick.
+    pub(crate) paused: Vec<Paused>,
     groups: BTreeMap<GroupId, GroupState>,
     /// The term, last index and commit index of each replica, by machine.
     replicas: BTreeMap<usize, BTreeMap<GroupId, (u64, u64, u64)>>,
@@ -77,6 +82,7 @@ impl Observer {
             all_shards.extend(shards);
         }
         self.watch_snapshots(cluster);
+        self.paused = all_shards.iter().filter_map(Paused::on).collect();
         let checked = self.transfers.check(cluster, &self.map, &all_shards, &mut self.events);
         checked.map_err(|text| cluster.violation(one_owner_per_slot::NAME, text))
     }

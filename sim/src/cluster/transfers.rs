@@ -106,6 +106,26 @@ fn steps(before: &Seen, now: &Seen) -> impl Iterator<Item = Step> + use<> {
     happened.into_iter().filter_map(|(step, happened)| happened.then_some(step))
 }
 
+/// Slots on which a migration makes new commands wait.
+pub(crate) struct Paused {
+    pub(crate) slots: SlotSet,
+    pub(crate) is_frozen: bool,
+}
+
+impl Paused {
+    /// `None` unless the replica's gate is closed.
+    pub(super) fn on(replica: &ShardHandle) -> Option<Paused> {
+        let mut gated = None;
+        replica.is_paused(|slots| {
+            gated = Some(slots.clone());
+            true
+        });
+        let slots = gated?;
+        let is_frozen = replica.machine(Machine::offered).is_some_and(|offered| offered.frozen);
+        Some(Paused { slots, is_frozen })
+    }
+}
+
 /// The steps that a new cluster map shows.
 pub(super) fn map_steps(cluster: &Cluster, old: &ClusterMap, new: &ClusterMap) -> Vec<Event> {
     let added =

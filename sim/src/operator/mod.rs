@@ -28,7 +28,7 @@ use self::{
 use crate::{
     cluster::{
         Cluster,
-        membership::{Event, Observer, Step},
+        membership::{Event, Observer, Paused, Step},
         stored,
     },
     faults::{Damage, injector::Injector, trigger::Trigger},
@@ -84,6 +84,11 @@ impl Operator {
     /// Whether it is changing the cluster, or has cut off a zone.
     pub(crate) fn is_active(&self) -> bool {
         !(self.zone_cuts.is_empty() && matches!(self.current, None | Some((Action::Sleep(_), _))))
+    }
+
+    /// What migrations have paused, as of the last [`Self::watch`].
+    pub(crate) fn paused(&self) -> &[Paused] {
+        &self.observer.paused
     }
 
     /// Checks the last tick and injects the faults that waited for its steps.

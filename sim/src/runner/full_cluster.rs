@@ -306,6 +306,9 @@ impl Run {
         }
         if let Some(operator) = &mut self.operator {
             operator.watch(&mut self.cluster, &mut self.injector)?;
+            for paused in operator.paused() {
+                self.stage.recorder.paused(&paused.slots, paused.is_frozen, self.cluster.world.now());
+            }
             if self.stage.phase.get() == Phase::Work {
                 operator.act(&mut self.cluster, &mut self.injector)?;
             }

@@ -8,9 +8,10 @@ use std::{
 
 use weir_checker::{
     check::Violation,
-    history::{Disturbance, History, LastState, Op, Outage},
+    history::{Disturbance, History, LastState, Op, Outage, Pause},
     reply::is_passing,
 };
+use weir_stream::{key_slot, transfer::SlotSet};
 
 use crate::{
     invariants::{
@@ -22,7 +23,7 @@ use crate::{
         one_lease_holder::Lease,
         surface,
     },
-    world::{disk::medium::lock, micros, trace::Trace},
+    world::{TICK, disk::medium::lock, micros, trace::Trace},
 };
 
 /// A node waits 2 s for its workers once its removal is due, and the meta leader may change meanwhile.
@@ -182,6 +183,21 @@ impl Recorder {
         lock(&self.inner).history.disturbances.push(Disturbance { from: micros(from), to: micros(to) });
     }
 
+    /// Records that a migration has paused `slots` in the tick that ends at `now`.
+    pub(crate) fn paused(&self, slots: &SlotSet, is_frozen: bool, now: Duration) {
+        let History { keys, pauses, .. } = &mut lock(&self.inner).history;
+        let (from, to) = (micros(now.saturating_sub(TICK)), micros(now));
+        for (key, _) in (0..).zip(keys).filter(|(_, name)| slots.contains(key_slot(name.as_bytes()))) {
+            match pauses.iter_mut().rfind(|pause| pause.key == key) {
+                Some(pause) if pause.to >= from => {
+                    pause.to = to;
+                    pause.is_handover |= is_frozen;
+                }
+                _ => pauses.push(Pause { key, from, to, is_handover: is_frozen }),
+            }
+        }
+    }
+
     /// Whether a fault or its aftermath has lasted beyond this time, in microseconds.
     pub(crate) fn is_disturbed_since(&self, since: u64) -> bool {
         self.was_disturbed(since, u64::MAX)
@@ -231,5 +247,30 @@ impl Recorder {
         let mut history = std::mem::take(&mut inner.history);
         history.ops.sort_by_key(|op| (op.ended, op.client));
         (history, std::mem::take(&mut inner.scratch), std::mem::take(&mut inner.violations))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_stream::SlotRange;
+
+    use super::*;
+
+    #[test]
+    fn consecutive_ticks_make_one_pause_of_each_moving_stream() {
+        let history = History { keys: vec!["stays".into(), "moves".into()], ..History::default() };
+        let recorder = Recorder::new(Trace::new(false), history);
+        let slot = key_slot(b"moves");
+        let slots = SlotSet::new(vec![SlotRange { first: slot, last: slot }]);
+        for tick in [1, 2, 3, 5] {
+            recorder.paused(&slots, tick == 2, TICK * tick);
+        }
+        let pause = |from, to, is_handover| Pause {
+            key: 1,
+            from: micros(TICK * from),
+            to: micros(TICK * to),
+            is_handover,
+        };
+        assert_eq!(recorder.close().0.pauses, [pause(0, 3, true), pause(4, 5, false)]);
     }
 }

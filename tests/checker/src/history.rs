@@ -186,6 +186,19 @@ pub struct Disturbance {
     pub to: u64,
 }
 
+/// A period in which a slot migration made new commands on a stream wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pause {
+    /// Index into [`History::keys`].
+    pub key: u16,
+    /// Start, microseconds.
+    pub from: u64,
+    /// End, microseconds.
+    pub to: u64,
+    /// Whether the slots were frozen in it, which also makes blocked reads wait.
+    pub is_handover: bool,
+}
+
 /// A whole run.
 #[derive(Debug, Clone, Default)]
 pub struct History {
@@ -201,6 +214,8 @@ pub struct History {
     pub outages: Vec<Outage>,
     /// The periods in which replies may have been late.
     pub disturbances: Vec<Disturbance>,
+    /// When slot migrations paused streams.
+    pub pauses: Vec<Pause>,
     /// First words of error replies that this run may bring, beside those of outages.
     pub expected_errors: Vec<String>,
     /// How late a reply may be outside those periods, in microseconds.

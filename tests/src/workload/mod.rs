@@ -356,6 +356,7 @@ pub fn history(
         ops,
         outages,
         disturbances: Vec::new(),
+        pauses: Vec::new(),
         expected_errors: Vec::new(),
         // Clients and nodes share a machine with whatever else runs there.
         late_max: 2_000_000,

@@ -270,6 +270,7 @@ pub(crate) mod example {
             ops,
             outages: Vec::new(),
             disturbances: Vec::new(),
+            pauses: Vec::new(),
             expected_errors: Vec::new(),
             late_max: 1_000,
             wait_late_max: 500,
