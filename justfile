@@ -287,8 +287,6 @@ package *args: release-test
 [private, group("release")]
 deploy-test *args: build
     ops/setup deploy >&2
-    @# The checks have no network, and the list of licences needs crates that no build has downloaded.
-    cargo fetch --locked --target host-tuple
     tests/deploy/check --weir {{target}}/weir --weir-sim {{target}}/weir-sim {{args}}
 
 [private]
