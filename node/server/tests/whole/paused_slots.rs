@@ -1,8 +1,8 @@
 //! Commands on the cluster port while a migration pauses their slots.
 
 use crate::connection::{Client, Server};
-use std::time::{Duration, Instant};
-use weir_env::time::{sleep, timeout};
+use std::time::Duration;
+use weir_env::time::{Instant, sleep, timeout};
 use weir_shard::GateControl;
 use weir_stream::key_slot;
 use weir_stream::transfer::SlotSet;
