@@ -7,7 +7,7 @@
 use super::{Violation, disturbed};
 use crate::history::{History, Op, Outcome, Pause, What};
 
-/// The most that one pause excuses, in microseconds: a migration's longest wait, and then the handover.
+/// The most that one pause excuses, in microseconds. Without a fault, a pause and the handover take less.
 const PAUSE_MAX: u64 = 2_000_000;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
